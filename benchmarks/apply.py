@@ -7,8 +7,6 @@ status is 1 if a plan for 1,000 topics and 5,000 ACLs takes more than 5 s, or te
 times as long.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

@@ -5,8 +5,6 @@
 Each checkout runs its own nodes and commands, with its C extension built. The rounds alternate between the two.
 """
 
-from __future__ import annotations
-
 import argparse
 import compileall
 import json

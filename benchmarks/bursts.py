@@ -12,8 +12,6 @@ repeated. A client fails if it gets an error, loses its connection later, or is 
 exit status is then 1. `release` is the Nebula of the interpreter in NEBULA_RELEASE_PYTHON.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import hashlib

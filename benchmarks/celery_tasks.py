@@ -12,8 +12,6 @@ The brokers take turns in each round:
 A task only appends the time to a file. The result is the median of the rounds, with their range.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

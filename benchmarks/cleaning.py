@@ -8,8 +8,6 @@ happens, while another topic is compacted, and while another loses its beginning
 are what to look at; absolute times are this machine's.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

@@ -14,8 +14,6 @@ one node in memory, `tests/client/server.py`: it stores nothing, so rates are it
 is the client's.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

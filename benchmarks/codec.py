@@ -6,8 +6,6 @@ the best of several rounds, in µs.
 Pure computation on one core; no node is started. "as chunks" means that record bytes are among the pieces, not copied.
 """
 
-from __future__ import annotations
-
 import argparse
 import io
 import os

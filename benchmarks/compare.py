@@ -28,8 +28,6 @@ where one would do?
     python benchmarks/compare.py --only nebula --workers 2 --load busy:2x5@6000
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -12,8 +12,6 @@ committed again. Then the node is started again and gets its partitions back; th
 records meanwhile is measured too.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

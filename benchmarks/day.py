@@ -7,8 +7,6 @@ go, topics that are made and deleted. Records and offsets expire within two minu
 is. A line tells of five minutes.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import time

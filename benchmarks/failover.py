@@ -12,8 +12,6 @@ that hurts the leader is not the one that publishes: a client that pauses at tha
 and finds out late.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

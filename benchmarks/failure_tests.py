@@ -13,8 +13,6 @@ not change the exit status. Runs with a long stall are not timed. Runs mostly wa
 cores; time them with few jobs.
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

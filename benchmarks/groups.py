@@ -7,8 +7,6 @@ new member's JoinGroup to the last member's assignment; members hear of it with 
 it. The death of a coordinator is timed from kill -9 to the moment when every member has committed at the next one.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import statistics

@@ -27,8 +27,6 @@ Systems: `release` is the Nebula of the interpreter in NEBULA_RELEASE_PYTHON. `k
 not scraped.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

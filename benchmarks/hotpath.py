@@ -8,8 +8,6 @@ would go over the link. Sync rounds end at once. One turn is what a loaded react
 one drain, the follower's answer, one burst of answers. Printed is the best of five runs, in microseconds a publish.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import tempfile

@@ -8,8 +8,6 @@ that their start is left out. Large inputs have a tenth of the records, and rows
 fiftieth. It needs Linux.
 """
 
-from __future__ import annotations
-
 import argparse
 import ctypes
 import gc

@@ -10,8 +10,6 @@
 "Jobs" in benchmarks/README.md describes each method.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -13,8 +13,6 @@ everything is read back. `epochs` counts the identities that producers wrote und
 gave up an old one.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import logging

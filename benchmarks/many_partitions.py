@@ -7,8 +7,6 @@ Every figure is of one run; CPU is what the kernel accounts to each node's proce
 `--only` names what is to be done once the partitions are there; all of it, if it is left out.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import signal

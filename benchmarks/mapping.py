@@ -7,8 +7,6 @@ FOLDER has the source of the release, as from `git worktree add FOLDER COMMIT`.
 Each round is a process, and needs no node.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

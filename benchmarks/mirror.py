@@ -10,8 +10,6 @@ reported separately.
 The goals are 12 ms of CPU per MB with the defaults, and 25 ms with `--partitions 1000 --batch 1000`.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import random

@@ -7,8 +7,6 @@ Each group has offsets in all partitions of one topic. Every topic gets records 
 command, so the time includes the five seconds for which the source must stand still.
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

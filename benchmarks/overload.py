@@ -10,8 +10,6 @@ names a directory of the memory controller, below which the kernel enforces the 
 The exit status is 1 if a case loses or repeats a record, has an election or an alarm, or exceeds its memory.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import multiprocessing

@@ -9,8 +9,6 @@ again and again, and its time ends when a run has printed the nodes and the caus
 The exit status is 1 if a pause exceeds 10 s, or `doctor` takes over 15 s.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import math

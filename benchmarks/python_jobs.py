@@ -19,8 +19,6 @@ With `--tls on`, clients and nodes of all systems use TLS, Nebula also has SASL 
 Bytes are all that cross the loopback interface, with TCP's headers and with replication, so the machine must be idle.
 """
 
-from __future__ import annotations
-
 import argparse
 import logging
 import random

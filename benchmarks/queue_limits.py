@@ -6,8 +6,6 @@ It prints a line of JSON for each measurement. The exit status is 1 if one misse
 after a pause, a limit that is never exceeded, and 90 % of it reached. `tenant_turns.py` has the goals of `tenants`.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import threading

@@ -4,8 +4,6 @@ and the delay after a leader is killed.
 python benchmarks/schedules.py --pending 1000000 --rate 2000 --seconds 20
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import signal

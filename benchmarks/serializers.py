@@ -5,8 +5,6 @@
 A node in this process is the schema registry. Neither client asks it anything while it is timed.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import time

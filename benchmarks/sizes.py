@@ -26,8 +26,6 @@ measures background work on one node. The exit status is 1 if a figure misses it
     lag          the age of the oldest lag of 100,000 offsets, in a scrape every 15 s; goal: 60 s
 """
 
-from __future__ import annotations
-
 import argparse
 import base64
 import hashlib

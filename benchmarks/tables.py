@@ -8,8 +8,6 @@ records a call, and makes a batch of Arrow of each 100,000. Every measurement ha
 from round to round, and the median is told. CPU is the reading process's own.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import statistics

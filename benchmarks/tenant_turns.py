@@ -9,8 +9,6 @@ growth  Ten times the jobs take at most 15 times the memory and the CPU time to 
 limit   With 2 running jobs per key, never 3 run, while leaders are killed and stopped. With `run_jobs` only.
 """
 
-from __future__ import annotations
-
 import argparse
 import threading
 import time

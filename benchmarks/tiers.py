@@ -15,8 +15,6 @@ python benchmarks/tiers.py listing --size 132     pages of one listing, with 30 
                                                   and with 5 % of 503s
 """
 
-from __future__ import annotations
-
 import argparse
 import multiprocessing
 import os

@@ -32,8 +32,6 @@ cannot run. Three of Kafka's JVMs starve on two cores, so compare with `--nodes 
 In a floor, a small produce request stands for each commit or job, which shows what the fast path could give.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

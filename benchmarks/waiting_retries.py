@@ -6,8 +6,6 @@ Each page includes the sums by error. The CPU time is the node's.
 Turns are in CPU time; those up to 2 ms are shown as 2 ms.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import tempfile

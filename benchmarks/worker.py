@@ -9,8 +9,6 @@ from its first record to its last. It checks that each key's records finish in o
 (`--protocol share`) keeps none.
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import os

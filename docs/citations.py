@@ -3,8 +3,6 @@
 Rules are headings of `rules.md`. Each gets its short name as an anchor, as in `rules.html#durability-rule-3`.
 """
 
-from __future__ import annotations
-
 import re
 from itertools import groupby
 from pathlib import Path

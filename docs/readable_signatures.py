@@ -3,8 +3,6 @@
 The client's annotations use internal aliases, such as `AtLeastOne`. The manual shows the types that they stand for.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 import re

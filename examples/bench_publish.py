@@ -8,8 +8,6 @@ record that it delays (an open loop, without coordinated omission). Without --ra
 That measures the throughput; the latencies then only show how long the queue is.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

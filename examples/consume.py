@@ -6,8 +6,6 @@ python examples/consume.py --group mailers
 python examples/consume.py --group workers --protocol share
 """
 
-from __future__ import annotations
-
 import sys
 from itertools import islice
 

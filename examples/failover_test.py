@@ -7,8 +7,6 @@ It starts a cluster of its own and ignores --brokers. The exit code is 0 only if
 exactly once, in order, at the offset that was acknowledged.
 """
 
-from __future__ import annotations
-
 import sys
 import threading
 import time

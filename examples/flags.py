@@ -1,7 +1,5 @@
 """Flags that all examples share."""
 
-from __future__ import annotations
-
 import argparse
 import os
 

@@ -5,8 +5,6 @@ python examples/leader.py --topic alerts
 python examples/leader.py --topic alerts --watch 0.5
 """
 
-from __future__ import annotations
-
 import sys
 import time
 

@@ -4,8 +4,6 @@ python examples/publish.py "Hello, Nebula!" --key key1
 seq 100 | python examples/publish.py --topic numbers
 """
 
-from __future__ import annotations
-
 import sys
 
 from flags import flags

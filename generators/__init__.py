@@ -4,8 +4,6 @@
 The appendices are too long to commit. The site's build generates them, and ``python -m generators NAME`` prints one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from importlib import import_module
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The manual's table of commands, from their names and help lines."""
 
-from __future__ import annotations
-
 import re
 
 import click

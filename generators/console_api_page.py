@@ -1,7 +1,5 @@
 """The manual's page of the console's API."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from inspect import cleandoc
 from types import NoneType, UnionType

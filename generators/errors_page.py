@@ -1,7 +1,5 @@
 """The manual's page of all errors."""
 
-from __future__ import annotations
-
 from nebula.errors.registry import REGISTRY
 
 SECTIONS = {

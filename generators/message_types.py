@@ -1,7 +1,5 @@
 """The modules of `nebula.wire.bodies`, from the schemas of Kafka's messages."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from importlib import import_module
 from pkgutil import iter_modules

@@ -1,7 +1,5 @@
 """The manual's page of all metrics."""
 
-from __future__ import annotations
-
 import re
 
 from nebula.broker.health.monitoring.metrics import METRICS

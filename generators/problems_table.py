@@ -1,7 +1,5 @@
 """The manual's table of the kinds of health problems."""
 
-from __future__ import annotations
-
 import re
 
 from nebula.broker.health.problem_kinds import PROBLEM_DEFINITIONS

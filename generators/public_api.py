@@ -4,8 +4,6 @@
 so that no name becomes public, or stops being public, by accident.
 """
 
-from __future__ import annotations
-
 import inspect
 import json
 import re

@@ -1,7 +1,5 @@
 """The manual's table of what follows a handler's error, found by running the client's own policy."""
 
-from __future__ import annotations
-
 import re
 
 from nebula.client import GiveUp, Retry

@@ -1,7 +1,5 @@
 """Signatures that show every argument, for the manual and for the list of public names."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from inspect import Parameter, Signature, signature

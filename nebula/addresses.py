@@ -3,8 +3,6 @@
 An IPv6 address has brackets only before a port, as in `[::1]:7001`.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 from ipaddress import IPv6Address, ip_address
 

@@ -8,8 +8,6 @@ Keys come from a file of `AWS_*=value` lines or, for commands, from the environm
 cloud's metadata service, so that happens only if the caller passes `use_role`.
 """
 
-from __future__ import annotations
-
 import os
 import posixpath
 import re

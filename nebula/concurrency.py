@@ -1,7 +1,5 @@
 """Sends blocking requests concurrently, so that one slow node does not delay the responses of the others."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 MAX_THREADS = 16

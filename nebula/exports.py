@@ -4,8 +4,6 @@
 that an internal module defines.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Callable

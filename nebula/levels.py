@@ -19,8 +19,6 @@ or `ClusterState.finalized` where there is no view.
 All additions to one release share its level. `NEWEST` and `OLDEST` are raised right after each release.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

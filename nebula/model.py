@@ -1,7 +1,5 @@
 """The types that every package shares: positions, names, and the base class of all errors."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

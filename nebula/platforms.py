@@ -10,8 +10,6 @@ Most functions test for the feature and not for the name of the system.
 `tests/platforms` removes features to imitate the other two.
 """
 
-from __future__ import annotations
-
 import errno
 import mmap
 import os

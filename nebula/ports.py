@@ -3,8 +3,6 @@
 So each node on a machine needs only one port number.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 HostPort = tuple[str, int]

@@ -4,8 +4,6 @@ Simulations pass whether or not they reach such a branch, so a change of their t
 (`tests/system/simulation/soak.py`) finds the marks in the source, and fails if it never reached one.
 """
 
-from __future__ import annotations
-
 from typing import LiteralString
 
 REACHED: set[str] = set()

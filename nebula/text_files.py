@@ -3,8 +3,6 @@
 `json.detect_encoding` tells UTF-8, UTF-16 and UTF-32 apart. Legacy code pages are refused rather than guessed.
 """
 
-from __future__ import annotations
-
 import codecs
 import json
 import os

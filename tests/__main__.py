@@ -1,7 +1,5 @@
 """Runs the tests of some subjects or tiers, after installing the programs that they need."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

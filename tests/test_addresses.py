@@ -1,7 +1,5 @@
 """Parsing and formatting addresses, with IPv6 in brackets, in all places that use them."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.addresses import address_hint, bare_host, is_loopback, plain_if_address, text_of

@@ -1,7 +1,5 @@
 """The rows that each of the three Python clients has: publishing, transactions, consuming and workers."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 from collections.abc import Callable, Iterator

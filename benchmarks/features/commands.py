@@ -1,7 +1,5 @@
 """The rows of the CLI: `produce`, `consume`, `sql` and `backup`."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

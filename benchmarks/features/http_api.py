@@ -1,7 +1,5 @@
 """The rows of the HTTP API and of the console."""
 
-from __future__ import annotations
-
 import json
 import socket
 from collections.abc import Callable, Iterator

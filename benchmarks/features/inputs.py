@@ -1,7 +1,5 @@
 """Small and large, flat and nested values, and their classes and schemas."""
 
-from __future__ import annotations
-
 import json
 import sys
 from collections.abc import Callable

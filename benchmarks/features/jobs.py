@@ -1,7 +1,5 @@
 """The rows of managing jobs: keys, retries, schedules, dead letters, and a test's due jobs."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time

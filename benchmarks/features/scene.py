@@ -1,7 +1,5 @@
 """The rows of the benchmark, and the files, topics and tools that they share."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Callable, Iterable

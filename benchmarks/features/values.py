@@ -1,7 +1,5 @@
 """The rows of classes and schemas, which all three clients share."""
 
-from __future__ import annotations
-
 import io
 import json
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """What is sent to a system, and what one measurement of it says."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

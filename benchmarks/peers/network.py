@@ -1,7 +1,5 @@
 """The same TCP congestion control for all systems of a benchmark."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """The durable queues that `python_jobs.py` compares, each through its own Python client."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import time

@@ -4,8 +4,6 @@ It shares the disk and the cores with the systems. A delay that it has too is th
 Its latency counts from when a sync was due, as that of a record does.
 """
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

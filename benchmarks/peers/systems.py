@@ -1,7 +1,5 @@
 """The systems that are compared: three nodes of each on this machine, whose topic has a replica on every node."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,8 +1,6 @@
 """Producers that write one transaction after the other: a batch of records, then the commit.
 They speak as Kafka's newest clients do."""
 
-from __future__ import annotations
-
 import os
 import struct
 import time

@@ -4,8 +4,6 @@ Each picture paints its own background, so it is legible on light and dark pages
 A box may name the module that implements its step; that module must exist.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from html import escape
 from pathlib import Path

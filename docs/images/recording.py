@@ -4,8 +4,6 @@ The picture plays in real time and begins again after a pause.
 Whoever prefers pages without motion sees the last moment.
 """
 
-from __future__ import annotations
-
 import os
 import pty
 import sys

@@ -11,8 +11,6 @@
 --database defaults to DATABASE_URL, such as postgresql+psycopg:///shop, and --brokers to NEBULA_BROKERS.
 """
 
-from __future__ import annotations
-
 import argparse
 import logging
 import os

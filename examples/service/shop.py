@@ -7,8 +7,6 @@ each night   -> topic `reports` -> queue `reporters`     -> topic `summaries` ->
     uvicorn --app-dir examples/service --factory shop:create_app
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import os

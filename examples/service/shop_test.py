@@ -1,7 +1,5 @@
 """Tests of the shop, each with a real broker of its own: ``pytest examples/service``."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from dataclasses import replace

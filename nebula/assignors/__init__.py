@@ -5,8 +5,6 @@ may use different client libraries. In the consumer protocol (KIP-848) the coord
 function of (numbers of partitions by topic, subscriptions by member).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 
 from nebula.assignors.protocol import AssignedPartitions, TopicSubscription

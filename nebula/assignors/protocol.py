@@ -1,7 +1,5 @@
 """Kafka's ConsumerProtocol: the subscriptions and assignments that members of a group exchange through the broker."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Collection, Iterable
 from typing import NamedTuple

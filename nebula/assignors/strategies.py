@@ -1,8 +1,6 @@
 """The assignors, which assign partitions to members.
 Only the coordinator runs the uniform one (KIP-848); members run the others too."""
 
-from __future__ import annotations
-
 import heapq
 from bisect import bisect_left
 from collections.abc import Iterable, Mapping

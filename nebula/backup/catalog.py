@@ -1,7 +1,5 @@
 """The catalog of a backup: the topics, offsets and other state that the cluster had at that time."""
 
-from __future__ import annotations
-
 import json
 import re
 from dataclasses import asdict, dataclass, field

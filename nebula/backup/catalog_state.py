@@ -1,7 +1,5 @@
 """Reads a cluster's state into a catalog: groups' positions, configs, users, ACLs, quotas and mirrors."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Reads and verifies chunks: yields the intact batches, and reports corrupt or missing ones."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor

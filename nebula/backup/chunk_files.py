@@ -9,8 +9,6 @@ which no release reads from a chunk. Its first byte makes it negative, and disti
 releases before 0.4.0 have left there.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from collections.abc import Iterable, Mapping, Sequence

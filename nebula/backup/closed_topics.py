@@ -1,7 +1,5 @@
 """Continues topics that an earlier restore has left closed, although their source may have changed since."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from itertools import compress
 

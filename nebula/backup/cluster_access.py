@@ -1,7 +1,5 @@
 """The cluster operations that a backup needs beyond the public API, such as fetching batches as they are stored."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Coroutine, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Compares the cluster-wide defaults of a backup or a rescued node with those of the cluster that gets them."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 

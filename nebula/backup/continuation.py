@@ -5,8 +5,6 @@ its history. The same happens after a change of `cleanup.policy`, and when its c
 `delete.retention.ms`, as that is now or was at the previous backup.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from threading import BoundedSemaphore

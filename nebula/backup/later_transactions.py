@@ -5,8 +5,6 @@ before. A later transaction would be restored without its offsets, and perhaps i
 would repeat its output. Leaving such transactions out could lose their only copy. So the user has to choose.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from nebula.backup.catalog import ID_DIGITS, BackupFailed

@@ -6,8 +6,6 @@ have gaps, and its end has moved. The backup then makes a second pass with new p
 only the newer records. A partition that is overtaken again is read up to its current end.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Iterable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Backup targets: a directory, a bucket, or one tar file to which each later backup is appended."""
 
-from __future__ import annotations
-
 import errno
 import os
 import secrets

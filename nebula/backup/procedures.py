@@ -1,7 +1,5 @@
 """The steps of a backup and of a restore, in their order. `nebula backup` adds only the options and the output."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from dataclasses import dataclass, field

@@ -6,8 +6,6 @@ compacted away counts as the cluster's own. The IDs of permanently deleted schem
 compaction has removed them.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 

@@ -9,8 +9,6 @@ and of groups again. It keeps the positions of groups, and the configs of existi
 records are appended to a topic's own, so they replace the values of the same keys.
 """
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping

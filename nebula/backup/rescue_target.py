@@ -7,8 +7,6 @@ Records are recognized by their key, value, headers and timestamp. If a partitio
 they are published again, with a warning. Two rescues at once repeat records, and one of them then fails.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain

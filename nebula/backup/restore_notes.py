@@ -1,7 +1,5 @@
 """The notes on how a restored cluster differs from the original, although nothing in the backup is missing."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 
 from nebula.backup.catalog import Catalog

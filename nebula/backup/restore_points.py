@@ -1,7 +1,5 @@
 """Lists, chooses and prunes the restore points of a backup. Each is a catalog that is named after its time."""
 
-from __future__ import annotations
-
 import re
 from bisect import bisect_right
 from collections import Counter

@@ -1,7 +1,5 @@
 """Groups the batches of a backup into the produce requests of a restore."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from nebula.client.core.records.committed_batches import batch_for_restore

@@ -1,7 +1,5 @@
 """Sets the positions that a backup has of consumer groups and share groups in the restored topics."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import astuple
 from itertools import compress

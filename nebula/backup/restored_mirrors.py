@@ -1,7 +1,5 @@
 """Creates the mirrors of a backup again, and knows which of the restored topics they will adopt."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

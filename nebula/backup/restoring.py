@@ -9,8 +9,6 @@ cluster: its topics keep the limits that they inherited, but not inherited compr
 in a bucket are used only for topics that the backup lacks, because they would be ahead of its other topics.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import FIRST_EXCEPTION, CancelledError, ThreadPoolExecutor, wait

@@ -12,8 +12,6 @@ Those deliveries were not committed in step 1, so no earlier backup,
 uploaded object or `read_committed` consumer is beyond the ends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from typing import Any
 

@@ -10,8 +10,6 @@ A record can be scheduled again for the schedule topic's `min.compaction.lag.ms`
 repeats records that the target has already deleted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from itertools import chain
 

@@ -5,8 +5,6 @@ source's last ID, so the copy continues at a number that it cannot have reached:
 holds if one backup is restored twice.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from datetime import UTC, datetime
 

@@ -1,7 +1,5 @@
 """Reads a cluster's configs, users, ACLs and quotas, for backups and for `nebula apply`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

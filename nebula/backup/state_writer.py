@@ -3,8 +3,6 @@
 A retry would not help after a refusal, so a refused item is reported and skipped. An outage raises an error.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from collections.abc import Callable, Iterator, Mapping, Sequence

@@ -1,7 +1,5 @@
 """Reads a stopped node's partitions, cluster state and group positions for a rescue. No file is changed."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

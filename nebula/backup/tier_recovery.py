@@ -4,8 +4,6 @@ They are added to the catalog as topics whose records are all in the tier.
 The rest of a restore treats them like any other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from dataclasses import replace
 from datetime import UTC, datetime

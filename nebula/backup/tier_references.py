@@ -11,8 +11,6 @@ A backup reports a lost object, and each later run tries its offsets again. Earl
 missing after it was put back. An object that the operator has given up leaves a gap in a later full copy.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

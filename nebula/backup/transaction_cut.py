@@ -13,8 +13,6 @@ A transaction that commits meanwhile may be included in only some partitions, an
 backup reads the groups and the end offsets again, until `topics_with_commits` finds none.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 

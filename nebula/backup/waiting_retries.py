@@ -5,8 +5,6 @@ group's retry topic (`nebula.records.retries`), so a copy of the position withou
 A topic of that name belongs to the group only if the group has a position in it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from functools import partial
 from itertools import compress

@@ -5,8 +5,6 @@
 `lifecycle/features.py` creates the others.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable
 from contextlib import ExitStack, suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """The bindings from exchanges to queues. Each is the key of a record in a compacted topic, which all processes read."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time

@@ -3,8 +3,6 @@
 kombu has no entry point for transports.
 """
 
-from __future__ import annotations
-
 import click
 
 from nebula import __version__

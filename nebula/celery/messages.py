@@ -1,8 +1,6 @@
 """The records of the transport.
 A record's value is the JSON envelope of kombu's virtual transports, with a body in Base64."""
 
-from __future__ import annotations
-
 import time
 from datetime import UTC, datetime
 from typing import Any

@@ -1,7 +1,5 @@
 """The state that a process's connections to one broker URL share: the client, bindings and private queues."""
 
-from __future__ import annotations
-
 import os
 import re
 import ssl

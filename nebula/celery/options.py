@@ -1,7 +1,5 @@
 """The transport options, and warnings about settings that have no effect. docs/celery.md has the options."""
 
-from __future__ import annotations
-
 import logging
 from bisect import bisect
 from collections.abc import Iterable, Mapping

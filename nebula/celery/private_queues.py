@@ -5,8 +5,6 @@ exchange's topic, and selects records by their keys, which are the routing keys.
 declares and reads it on different ones.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Counts and purges the tasks of a queue."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 

@@ -12,8 +12,6 @@ If only a process of the prefork pool dies, Celery acknowledges its task unless 
 of an endless loop. A queue limits the attempts, so that option is on here unless the application has set it.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable
 from functools import partial

@@ -4,8 +4,6 @@ Workers forget a revocation when they restart, so the schedule itself must chang
 in a worker that has the task's message. So the schedule is replaced by the same message, expired and due now.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Task queues: each is a topic that the workers consume as a share group of the same name."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from itertools import groupby

@@ -1,7 +1,5 @@
 """The names and configs of the transport's topics, which are created on first use."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Mapping

@@ -11,8 +11,6 @@ Where the transport differs from AMQP, beyond the settings that the manual lists
 - If the caller of `revoke` may not read the queue, a scheduled task is only deleted, and its result stays pending.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import time

@@ -5,8 +5,6 @@ So -b is added on the way out: to all text on standard error, and by `with_clust
 such as records, never passes through here.
 """
 
-from __future__ import annotations
-
 import io
 import re
 import shlex

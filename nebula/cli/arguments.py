@@ -1,7 +1,5 @@
 """Parsers of the options that several commands have."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Sequence

@@ -1,7 +1,5 @@
 """Options and keys for commands that take `s3://` URLs."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any

@@ -1,7 +1,5 @@
 """Names the further topics of a Celery queue with priorities, which a command on its first topic does not cover."""
 
-from __future__ import annotations
-
 import re
 from contextlib import suppress
 from typing import TYPE_CHECKING

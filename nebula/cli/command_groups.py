@@ -1,7 +1,5 @@
 """Command groups that import a command only when it runs, and suggest the nearest command for a mistyped one."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Mapping
 from importlib import import_module

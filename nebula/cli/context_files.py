@@ -6,8 +6,6 @@ Its keys are `brokers`, `ca`, `user` and `password_file`. A node that secures it
 `admin.toml` there: that is the context `admin`, which is used while no other is chosen.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

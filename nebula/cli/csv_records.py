@@ -1,7 +1,5 @@
 """Reads records from CSV files with a header row, for `nebula topic produce --csv`."""
 
-from __future__ import annotations
-
 import csv
 import json
 import re

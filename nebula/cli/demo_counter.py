@@ -4,8 +4,6 @@ A publisher numbers the records, and a consumer checks their order. The console'
 topic.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from contextlib import suppress

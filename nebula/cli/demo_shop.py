@@ -1,7 +1,5 @@
 """A simulated shop for `nebula demo --keep`, whose traffic and groups give the console something to show."""
 
-from __future__ import annotations
-
 import json
 import random
 import threading

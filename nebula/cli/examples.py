@@ -1,7 +1,5 @@
 """An example or two for every command, as its help shows them. A test runs them as far as that needs no cluster."""
 
-from __future__ import annotations
-
 import click
 
 EXAMPLES: dict[str, tuple[str, ...]] = {

@@ -1,7 +1,5 @@
 """Saves the administrator's context after a node has generated the cluster secret, and logs how to connect."""
 
-from __future__ import annotations
-
 import os
 from typing import TYPE_CHECKING
 

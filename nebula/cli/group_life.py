@@ -4,8 +4,6 @@ rebalances.
 The data comes from the group's coordinator (`describe_group` and `describe_assigned_group` in `nebula.cluster.groups`).
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import datetime

@@ -4,8 +4,6 @@ Both come from the nodes' reports, so that the commands agree with the console a
 Kafka's APIs are the fallback: for Apache Kafka, for earlier releases, and for a user who may not read the reports.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable, Mapping
 from contextlib import suppress

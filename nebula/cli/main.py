@@ -1,7 +1,5 @@
 """`nebula`: the entry point. Commands are imported when they run, so that `--help` stays quick."""
 
-from __future__ import annotations
-
 import sys
 
 import click

@@ -1,7 +1,5 @@
 """Formats the status of a mirror."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Shell completion of names. An error yields no suggestions, because the user is waiting."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING
 

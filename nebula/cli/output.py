@@ -1,7 +1,5 @@
 """Command output: tables for people, JSON for programs, progress. Data goes to stdout, everything else to stderr."""
 
-from __future__ import annotations
-
 import json
 import sys
 import threading

@@ -1,7 +1,5 @@
 """Decodes the keys and values of records by their registered schemas, for `nebula topic consume`."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING
 

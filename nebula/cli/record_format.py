@@ -1,7 +1,5 @@
 """Formats a record for `nebula topic consume`: by a format string like kcat's, or as JSON."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from datetime import datetime

@@ -4,8 +4,6 @@ A user corrects a refused file and repeats the command, which would duplicate th
 record is first checked for everything that the broker is known to refuse.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """Reads records from lines for `nebula topic produce`: plain text, or JSON as `nebula topic consume -J` prints it."""
 
-from __future__ import annotations
-
 import os
 import stat
 from collections.abc import Callable, Collection, Iterable, Iterator

@@ -4,8 +4,6 @@ Exit codes: 0 done; 1 refused or failed; 2 wrong usage; 3 no node could be reach
 130 ended by Ctrl-C.
 """
 
-from __future__ import annotations
-
 import errno
 import io
 import os

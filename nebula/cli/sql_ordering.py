@@ -4,8 +4,6 @@ Numbers are text in the rows of a CSV file, in a Python `Decimal` as JSON, and i
 Such a column is fine to select or group by, and DuckDB itself refuses to add it up or to compare it with a number.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from itertools import pairwise

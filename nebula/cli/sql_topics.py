@@ -6,8 +6,6 @@ fails with that table's name, and only then is the topic opened. So a column or 
 topic reads nothing.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Callable, Iterator

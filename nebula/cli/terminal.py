@@ -1,7 +1,5 @@
 """Displays the notes and the progress of procedures on standard error."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from contextlib import AbstractContextManager

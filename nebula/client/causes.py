@@ -1,7 +1,5 @@
 """Maps errors of the operating system and of TLS to the client's exceptions, for all three clients."""
 
-from __future__ import annotations
-
 import errno
 
 from nebula.client.core.connections.network import Address

@@ -5,8 +5,6 @@ give the same errors. A traceback ends at the caller's line, and the error for a
 call.
 """
 
-from __future__ import annotations
-
 import inspect
 import re
 import sys

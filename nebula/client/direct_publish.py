@@ -5,8 +5,6 @@ same requests as from the core. It handles only a prompt acknowledgement. The co
 for it.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from contextlib import suppress

@@ -5,8 +5,6 @@ description of the kinds `tcp`, `tls` and `ssl` is a template: its options apply
 an endpoint object lead only to the first node. Both `tls` and `ssl` verify each node's certificate and name.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any

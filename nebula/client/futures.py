@@ -1,7 +1,5 @@
 """The futures of `publish_later` in the blocking client."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable
 from concurrent.futures import Future, InvalidStateError

@@ -1,7 +1,5 @@
 """The interface that `BaseClient` needs from threads, asyncio or Twisted: a running core, and a way to wait for it."""
 
-from __future__ import annotations
-
 import logging
 import time
 from abc import ABC, abstractmethod

@@ -5,8 +5,6 @@ calls. Callers take no lock, because a signal handler may publish too. A caller 
 operation. If it then finds that the core has begun to empty the inbox, it submits that again.
 """
 
-from __future__ import annotations
-
 from os import getpid
 from typing import Any
 

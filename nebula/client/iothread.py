@@ -8,8 +8,6 @@ handlers, such as Celery's time limits, raise exceptions between any two stateme
 A caller may borrow a socket instead (`nebula.client.lent_socket`).
 """
 
-from __future__ import annotations
-
 import logging
 import selectors
 import socket

@@ -4,8 +4,6 @@ That saves two thread switches, and an iteration of the core's loop. The borrowe
 expects. For anything else, the core adopts the request (`Connection.adopt`), and continues as if it had sent it.
 """
 
-from __future__ import annotations
-
 import socket
 import weakref
 from contextlib import suppress

@@ -11,8 +11,6 @@ core. So the lease has these rules:
 5. A record that may have been sent becomes the producer's first batch, with the same sequence number.
 """
 
-from __future__ import annotations
-
 import struct
 from typing import cast
 

@@ -1,7 +1,5 @@
 """Reads a node's reports for Nebula's own tools, which must not mistake a refused report for an empty one."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from nebula.client.blocking import NebulaClient

@@ -1,7 +1,5 @@
 """The Twisted client in an application's tree of services, as in a `.tac` file."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -12,8 +12,6 @@ A client without tracing never imports this module.
 - The server of a span is its partition's leader, or else the first bootstrap address.
 """
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from concurrent.futures import CancelledError, Future

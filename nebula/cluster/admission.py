@@ -5,8 +5,6 @@ requirements, and it gets the timestamp and compression that the topic specifies
 client.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Iterator, Mapping
 from datetime import UTC, datetime

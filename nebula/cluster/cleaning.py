@@ -21,8 +21,6 @@ were not compacted before, or one of their records is older than `max.compaction
 compacted, so the active segment ends by that age.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple

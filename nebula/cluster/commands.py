@@ -4,8 +4,6 @@ The JSON is on disk, and other versions of Nebula read it.
 So a field may be added with a default, but never renamed or given a new meaning.
 """
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from collections.abc import Mapping

@@ -1,7 +1,5 @@
 """The warning for a change of topic configs that deletes records. The console and `nebula topic alter` both show it."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Mapping
 

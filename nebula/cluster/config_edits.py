@@ -6,8 +6,6 @@ value of its own. One broker alone cannot have other defaults: a partition has r
 they must agree.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Writes the manual's page of all configs: ``python -m nebula.cluster.config_reference > docs/configs.md``."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from nebula.cluster.config_edits import BROKER, CLUSTER_ALONE, TOPIC_NAMES

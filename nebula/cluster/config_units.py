@@ -1,7 +1,5 @@
 """Numbers with units: parses `retention.ms=3d` and `producer_byte_rate=1m`, and formats 259200000 as 3 days."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping
 

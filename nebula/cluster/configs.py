@@ -6,8 +6,6 @@ A value can be written in several ways: `True`, `compact, delete`, `+5000`.
 Each is stored in its plain form, the one that the docs use, so stored values can be compared directly.
 """
 
-from __future__ import annotations
-
 import difflib
 import re
 from collections.abc import Callable, Iterable, Mapping

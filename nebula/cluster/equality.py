@@ -13,8 +13,6 @@
 `nebula.records.history` defines when a copy may be continued.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from hashlib import blake2b
 from heapq import merge

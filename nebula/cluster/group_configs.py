@@ -1,7 +1,5 @@
 """Per-group configs, and the cluster's defaults and bounds for share groups. Most names are Kafka's."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 

@@ -4,8 +4,6 @@ A dataclass is an object, or a list of its fields in their order. Fields with de
 because earlier releases did not write them. A NamedTuple is a list of all its fields.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import is_dataclass
 from functools import cache

@@ -4,8 +4,6 @@ The state names a source only.
 Its addresses and credentials are in each node's sources file, and never enter the controller's log.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import astuple, dataclass, replace
 from typing import Any, NamedTuple

@@ -5,8 +5,6 @@ The row only names the target. The group's leader changes its members one at a t
 that may have files.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from nebula.cluster.topics import PartitionPlacement

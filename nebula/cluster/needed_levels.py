@@ -4,8 +4,6 @@ A node that does not know a command stops. One that knows fewer configs refuses 
 their states then differ. So a command's level is checked before it is proposed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import assert_never
 

@@ -7,8 +7,6 @@ of one machine (`nebula.supervisor.names`); where nodes are given by number, `ma
 The type `P` is a partition, as its topic and its number. `N` is a node, by its number or by its name.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import cache

@@ -15,8 +15,6 @@ timestamp, int8 number of batches, and for each of the last five batches the int
 end offset and int32 term.
 """
 
-from __future__ import annotations
-
 import sys
 from array import array
 from bisect import bisect_left

@@ -1,7 +1,5 @@
 """The results of controller commands."""
 
-from __future__ import annotations
-
 from typing import Any
 
 Result = dict[str, Any]

@@ -3,8 +3,6 @@
 `nebula.records.schedules` defines their records, and `nebula.broker.schedules` delivers them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 

@@ -1,8 +1,6 @@
 """ClusterState: the state that the controller's log has led to.
 The same log gives the same state and results on every node."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Mapping
 from dataclasses import astuple, dataclass, replace

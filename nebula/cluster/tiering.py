@@ -1,8 +1,6 @@
 """The decisions of tiered storage: a topic's configs, and what a partition's objects cover.
 `nebula.broker.tiers` carries them out."""
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping

@@ -1,7 +1,5 @@
 """TopicManager: the topics that the commands in the controller's log have created."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sized
 from dataclasses import dataclass, field

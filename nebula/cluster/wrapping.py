@@ -3,8 +3,6 @@
 Zero and negative values have special meanings. They are never reached by counting, and precede all others.
 """
 
-from __future__ import annotations
-
 from functools import reduce
 
 MAX_COUNTER = (1 << 31) - 1

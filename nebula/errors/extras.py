@@ -4,8 +4,6 @@ The command names the extra's packages and never Nebula itself.
 Nebula is not on PyPI, where its name could be somebody else's package.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -1,7 +1,5 @@
 """Messages for denied operations: the missing permission, and the command that grants it."""
 
-from __future__ import annotations
-
 import shlex
 
 KINDS = {

@@ -1,7 +1,5 @@
 """Phrases and number formats that user-facing messages share."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 

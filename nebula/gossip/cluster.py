@@ -10,8 +10,6 @@ Rules:
 3. Nothing from an address is accepted or stored before the address is verified (`Cookies`).
 """
 
-from __future__ import annotations
-
 import hashlib
 import math
 from collections import OrderedDict

@@ -1,7 +1,5 @@
 """The state of SWIM's failure detector: probes in progress, this node's own health, and the table of members."""
 
-from __future__ import annotations
-
 import math
 from collections import deque
 from collections.abc import Callable, Iterator

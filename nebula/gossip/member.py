@@ -4,8 +4,6 @@ Of two claims about one name, the one with the higher (number, rank) wins. Every
 of arrival order, so all converge.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass, field

@@ -10,8 +10,6 @@ Numbers are big-endian, and `text` is a length byte and UTF-8::
 `proved` in a response states whether the request's echo was correct. The padding after the claims is ignored.
 """
 
-from __future__ import annotations
-
 import struct
 from dataclasses import dataclass
 from enum import IntEnum

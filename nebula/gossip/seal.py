@@ -8,8 +8,6 @@ The format, with big-endian numbers::
 sender's process, and `count` the sequence number of the datagram. A receiver uses both to detect replays.
 """
 
-from __future__ import annotations
-
 import struct
 from collections import OrderedDict
 from collections.abc import Sequence

@@ -11,8 +11,6 @@ The extension is used if it is there. NEBULA_NATIVE=c requires it, and NEBULA_NA
 `tests/native` compares the two.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from importlib import import_module
 from typing import Any

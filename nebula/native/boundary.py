@@ -4,8 +4,6 @@ The C extension returns plain tuples, of which `_make` gives these types. `FastP
 agree. Offsets are positions in the partition's term; a position of an earlier term is -1.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 

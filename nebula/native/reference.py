@@ -1,7 +1,5 @@
 """The C extension's functions on batches, in Python. They run where it is missing, and specify what it must do."""
 
-from __future__ import annotations
-
 import struct
 from itertools import pairwise
 

@@ -4,8 +4,6 @@ Chunks and the objects of tiered storage need no conversion. Older ones only lac
 (seals, checksums of offsets, descriptions), and their readers treat each of these as optional.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -1,7 +1,5 @@
 """The controller's snapshots."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

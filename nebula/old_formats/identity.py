@@ -1,7 +1,5 @@
 """The fields of `identity.json`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

@@ -1,7 +1,5 @@
 """The files of a partition's log."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

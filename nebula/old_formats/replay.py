@@ -4,8 +4,6 @@ The controller's log is replayed at every start, and must lead to the same state
 keeps the effect that it had at the level which the state had then. `level` is always that of the state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from nebula.levels import Level

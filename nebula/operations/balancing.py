@@ -1,7 +1,5 @@
 """Distributes replicas evenly: across nodes (balancing), and across racks and machines (spreading)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """Runs the coroutines that the CLI shares with the console."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Takes a node out of service: moves its replicas and its vote to other nodes, and removes it from the cluster."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The interface through which a procedure reports its progress."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 

@@ -1,7 +1,5 @@
 """Lists a cluster's groups, and says whether the list is complete."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from nebula.errors.client import ClientError

@@ -1,7 +1,5 @@
 """Creates, lists and revokes the tokens with which new nodes join a secured cluster."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 
 from nebula.addresses import text_of

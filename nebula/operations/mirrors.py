@@ -1,7 +1,5 @@
 """Creates mirrors, and reads their state. The nodes copy and compare the records; see `nebula.broker.mirrors`."""
 
-from __future__ import annotations
-
 import json
 import uuid
 from collections.abc import Sequence

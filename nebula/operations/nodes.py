@@ -1,7 +1,5 @@
 """The names, states and locations of a cluster's nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import nullcontext
 from typing import TYPE_CHECKING

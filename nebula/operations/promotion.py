@@ -1,7 +1,5 @@
 """The steps that end a mirror, by promotion or deletion, and open its topics to producers."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -4,8 +4,6 @@ The cluster carries out the moves. A procedure may therefore be interrupted and 
 continue, and the second run waits for them.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence

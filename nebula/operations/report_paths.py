@@ -3,8 +3,6 @@
 The types describe this release. Read a field with `get` if nodes of earlier releases leave it out.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:

@@ -1,7 +1,5 @@
 """Fetches the nodes' reports. A refused report raises an error, so that it is never taken for an empty one."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Resumes the deliveries of scheduled records after a restore or a promotion."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import TYPE_CHECKING
 

@@ -4,8 +4,6 @@ The administrator's machine generates the new secret, because the password of `a
 keeps the secret until all nodes have it, so that a second run continues an interrupted rotation.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Checks the bucket of tiered storage, adopts another one, and removes lost or deleted records from it."""
 
-from __future__ import annotations
-
 import json
 import math
 import time

@@ -1,7 +1,5 @@
 """Finds out beforehand whether a change of a topic deletes records, or separates the records of a key."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Moves a topic to chosen nodes, and recreates the partitions that have lost all their replicas."""
 
-from __future__ import annotations
-
 import shlex
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """Reads the levels of a cluster and of its nodes, and finalizes a rolling upgrade."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from nebula.concurrency import map_concurrently

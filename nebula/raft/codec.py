@@ -1,7 +1,5 @@
 """Raft messages as bytes: a fixed head per kind, then a run's batches uncopied."""
 
-from __future__ import annotations
-
 import struct
 
 from nebula.model import OFFSETS, TERMS, Buffer, DecodeError, GroupID, Offset, Position, Term

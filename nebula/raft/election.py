@@ -39,8 +39,6 @@ remain the only voter counts only its own vote, but only in that election: if it
 leader, it could elect itself beside that leader. `ClusterState.changes_members_in_markers` selects the partitions.
 """
 
-from __future__ import annotations
-
 import random
 from typing import TYPE_CHECKING, NamedTuple
 

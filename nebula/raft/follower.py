@@ -4,8 +4,6 @@ It acknowledges `min(on disk, verified with this leader)`. What it wrote for an 
 even if both are the same node, because that node may have lost its tail in between.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from nebula.model import START, InvalidBatch, InvariantBroken, Offset, Position, Voter

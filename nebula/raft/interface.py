@@ -5,8 +5,6 @@ and `RaftInputs` for the rest of the package. The fast path also uses `offload.p
 members of `RaftNode` are for its roles. Each member is documented in the class that implements it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Protocol
 

@@ -4,8 +4,6 @@ The simulator checks them after every event; they are cheap enough for that. Inv
 term, leader completeness) are in `tests.support.simulator.invariants`.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from nebula.model import InvariantBroken, Position, Voter

@@ -1,7 +1,5 @@
 """The leader's state and work: sending to peers, committing, confirming, handing over. Exists only while leading."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Protocol

@@ -1,7 +1,5 @@
 """The configurations of a group's log: its voters and learners, now and before."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from nebula.model import GroupMembers, Position, Voter

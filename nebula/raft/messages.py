@@ -3,8 +3,6 @@
 The frequent ones are not `frozen`, because Python takes three times as long to create a frozen object.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from nebula.model import Offset, Position, Term, Voter

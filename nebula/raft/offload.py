@@ -13,8 +13,6 @@ It believes nothing that it can check:
 What remains to be trusted is that a reported sync or acknowledgement has happened, as for `persisted` and `step`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import NamedTuple, cast
 

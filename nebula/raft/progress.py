@@ -17,8 +17,6 @@ An append without a response may be lost, or wait for a slow link or disk. So it
 empty probe continues where the appends in flight end, and arrives behind them: only a peer that lacks them rejects it.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from enum import Enum
 

@@ -3,8 +3,6 @@
 The roles build their messages, and the node holds them back. This check depends on neither, and is always on.
 """
 
-from __future__ import annotations
-
 from nebula.model import Position, Term, Voter
 from nebula.raft import messages as m
 

@@ -1,7 +1,5 @@
 """A run from a peer, taken apart and checked before any of it counts."""
 
-from __future__ import annotations
-
 import struct
 
 from crc32c import crc32c

@@ -1,7 +1,5 @@
 """The log as Raft sees it: what is written, overlaid with what Raft has decided and not yet handed to the drain."""
 
-from __future__ import annotations
-
 from typing import NoReturn, Protocol
 
 from nebula.model import GroupMembers, InvalidBatch, InvariantBroken, Offset, Position, Term

@@ -1,7 +1,5 @@
 """Finds the batches of aborted transactions in a fetch response."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping, Sequence
 from typing import Any

@@ -4,8 +4,6 @@ The checksum does not cover `base_offset` (byte 0) and `leader_epoch` (byte 12).
 and the producer's checksum stays valid from the producer's memory to every disk and every consumer.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 from typing import NamedTuple

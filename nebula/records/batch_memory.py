@@ -5,8 +5,6 @@ A node accepts less than it opens. So it can deliver and compact what a node wit
 from 512 MiB on, every batch.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from nebula.records.batch import RefusedBatch

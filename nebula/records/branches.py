@@ -1,7 +1,5 @@
 """Names that identify the type of a decoded record among several, as in an Avro union of records."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 BRANCH_KEY = "-type"

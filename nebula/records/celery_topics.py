@@ -1,7 +1,5 @@
 """The configs of the topics that the Celery transport creates. `nebula apply` needs them without Celery."""
 
-from __future__ import annotations
-
 HOUR_MS = 3_600_000
 BINDINGS, RESULTS, EXCHANGE_PREFIX = "_bindings", "_results", "_exchange."
 """Names within a namespace. All other topics hold queues."""

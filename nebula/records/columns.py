@@ -1,7 +1,5 @@
 """Reads many records, or selected parts of them. With the C extension, unwanted parts cost no Python code."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress

@@ -11,8 +11,6 @@ has varints with the distances between those records. A worker reads ahead only 
 Kafka's default limit of 4,096 bytes. The remaining space is for `nebula.records.committed_retries`.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Sequence

@@ -6,8 +6,6 @@ failed or were postponed, and are unfinished. BASE64 describes as many of the fi
 each field of `CommittedRetry`, which is the difference from the same field of the previous record.
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode, b64encode
 from collections.abc import Sequence

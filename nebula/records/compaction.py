@@ -20,8 +20,6 @@ Rules that keep a compacted log valid (position rule 3):
    A batch that only exceeds this node's memory ends the pass instead, or a key in it could outlast its tombstone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from hashlib import blake2b
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Codec numbers are those of a batch's attributes: 1 gzip, 2 snappy (xerial framing), 3 lz4 (independent blocks), 4 zstd.
 """
 
-from __future__ import annotations
-
 import io
 import struct
 import zlib

@@ -3,8 +3,6 @@
 A term marker covers no offset, and may carry a membership change. The other two cover one offset each.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The entries of a log as Raft and storage see it, and the start record, which replaces deleted entries."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Sequence

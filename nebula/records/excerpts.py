@@ -4,8 +4,6 @@ An excerpt has the header of its batch, except for the length, the count, the co
 their bytes, and thus their offsets and timestamps. To a client it looks like a batch after compaction.
 """
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left
 from collections.abc import Iterable

@@ -8,8 +8,6 @@ forward, or to "latest", skips such a job. A replay must not, and cannot be reco
 without recent records, it is the log's end. So the request names the jobs to skip.
 """
 
-from __future__ import annotations
-
 import struct
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence

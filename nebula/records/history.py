@@ -7,8 +7,6 @@ compares the checksum. Where compaction or a restore has changed that batch, the
 compared instead.
 """
 
-from __future__ import annotations
-
 from nebula.model import Offset
 from nebula.records.batch import HORIZON, Header
 

@@ -1,7 +1,5 @@
 """The IDs of jobs, the patterns of their errors, the names of their keys, and the selection of jobs by these."""
 
-from __future__ import annotations
-
 import re
 from base64 import b64encode
 from collections.abc import Iterable, Sequence

@@ -4,8 +4,6 @@
 Code that passes a user's JSON on uses this module.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterator

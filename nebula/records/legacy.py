@@ -5,8 +5,6 @@ message is a sequence of such messages. Their offsets are absolute in v0. In v1 
 the absolute offset of the last one.
 """
 
-from __future__ import annotations
-
 import struct
 import zlib
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Dead letters: the headers that record their origin and failure, and the check whether one may be resent."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from enum import Enum, auto

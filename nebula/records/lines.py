@@ -8,8 +8,6 @@ A key, value or header value is null, a string (UTF-8, or other bytes after `bas
 which is stored as written.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import re

@@ -1,7 +1,5 @@
 """Maps keys to partitions, in the same way as Java's default partitioner."""
 
-from __future__ import annotations
-
 import struct
 
 from nebula import native

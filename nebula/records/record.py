@@ -1,7 +1,5 @@
 """Builds and reads the records inside a batch. The broker's hot path does not use it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 

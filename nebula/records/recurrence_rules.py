@@ -7,8 +7,6 @@
 The library cronsim evaluates cron expressions. It treats daylight saving time as Debian's cron does.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import suppress

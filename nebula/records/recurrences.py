@@ -11,8 +11,6 @@ each start cannot overwrite the progress, however the two are ordered and compac
    from their result, the leader writes the result, or a tombstone if the schedule is gone.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from nebula.model import Offset

@@ -7,8 +7,6 @@ offset past another one. It then records in the commit's metadata up to which of
     DIGEST~FILTER~OFFSET    those of a group's or a key's letters that match an error filter, which is in base64
 """
 
-from __future__ import annotations
-
 import re
 from base64 import b64decode, b64encode
 from collections.abc import Sequence

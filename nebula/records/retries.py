@@ -17,8 +17,6 @@ A job's own header whose name begins with `retry.` or `nebula.` gets the prefix 
 broker nor a worker interprets it.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Mapping, Sequence
 from enum import IntEnum

@@ -11,8 +11,6 @@ The same holds for the occurrences of a recurring schedule. Its progress is adva
 and each that the target lacks becomes a schedule that does not recur.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple

@@ -32,8 +32,6 @@ That has the key `PROGRESS` + ID, an empty value, the headers of the rule, and t
     nebula.delivered    in a delivery: as in a tombstone
 """
 
-from __future__ import annotations
-
 import json
 from base64 import urlsafe_b64encode
 from collections.abc import Iterable, Iterator, Mapping, Sequence

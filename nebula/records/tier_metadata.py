@@ -14,8 +14,6 @@ A description lets `nebula backup restore` name the records without the cluster,
 leader reads only its `deletions`.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterable, Mapping

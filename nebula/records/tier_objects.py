@@ -18,8 +18,6 @@ Batches are checked one by one before the upload.
 A download needs only the footer's checksum, so it costs the same for any batch size.
 """
 
-from __future__ import annotations
-
 import re
 import struct
 from bisect import bisect_right

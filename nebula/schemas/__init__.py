@@ -17,8 +17,6 @@ Parsing is lenient, because whatever another registry or an earlier release has 
 `ParsedSchema.validate` has the further checks for new schemas.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

@@ -5,8 +5,6 @@ task and its arguments as JSON. Each line of standard output has a result, or a 
 command-line argument is an empty directory for temporary files.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os

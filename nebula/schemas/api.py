@@ -6,8 +6,6 @@ topic of its own name. Reading needs DESCRIBE, registering WRITE, deleting DELET
 A client that may read a schema may also read those that it refers to.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from itertools import filterfalse, islice

@@ -8,8 +8,6 @@ Unlike Confluent's registry, Nebula refuses a new field whose default is not a s
 become a `string`, and a logical type to change, although an old record can then fail.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -1,7 +1,5 @@
 """Compares the types of a writer's and a reader's schema pair by pair, including recursive types."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 Incompatibility = tuple[str, str]

@@ -4,8 +4,6 @@ The registry stores them for clients, and does not execute rules.
 Confluent reads them into sorted, typed objects. `normal_metadata` and `normal_rules` give the JSON that it writes back.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

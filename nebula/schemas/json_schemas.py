@@ -12,8 +12,6 @@ the branches of a `oneOf` come to overlap, and a definition changes that only `i
 Nothing is fetched: `$ref` finds only the schema's own parts and its references.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

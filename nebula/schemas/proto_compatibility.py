@@ -5,8 +5,6 @@ field becomes `required`; a group changes incompatibly. Both allow `bytes` to be
 become narrower.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Conversions between the syntax tree of a `.proto` file and its descriptor,
 and the repairs that let Google's library load it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Resolves the imports and the type names of a Protobuf schema, including Google's and Confluent's built-in files."""
 
-from __future__ import annotations
-
 import base64
 import re
 from functools import cache

@@ -5,8 +5,6 @@ defines, hyphens in a package. Like Confluent's, this parser checks only the gra
 layout, because the printed text decides a schema's id and GUID. Comments are dropped.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field

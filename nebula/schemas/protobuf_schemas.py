@@ -4,8 +4,6 @@ A schema is the text of a `.proto` file or, from clients that have only generate
 registry stores text in both cases.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Mapping, Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@ Keys and values are JSON, in the form of Confluent's registry.
 A subject in another context than the default one is named `:.context:subject`. Each context has ids of its own.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from hashlib import md5

@@ -1,7 +1,5 @@
 """The configs and modes of subjects: their fields, and the values that each takes."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -12,8 +12,6 @@ A GUID in a header is always trusted. An Avro time outside the years 1 to 9999, 
 shown as it was written, and a `duration` as ISO 8601 text. A Protobuf extension becomes a field named `[package.name]`.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import math

@@ -5,8 +5,6 @@ Rules for a job: it uses only files that nobody else touches meanwhile, and shar
 Code that is about to touch one of those files must withdraw the job first.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

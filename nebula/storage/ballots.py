@@ -18,8 +18,6 @@ And a corrupt or missing last record looks like a torn write. Therefore it is ke
    So elections continue on a disk that another program fills.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 from collections.abc import Iterable, Sequence

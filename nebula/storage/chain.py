@@ -10,8 +10,6 @@ Rules:
 3. Before `cut` and `close` the log's jobs are settled, because some of them are about these files.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, closing, suppress

@@ -15,8 +15,6 @@ its rows that precede the checkpoint's own. A checkpoint is also written on a cl
 before a truncation below it.
 """
 
-from __future__ import annotations
-
 import json
 from bisect import bisect_left
 from collections.abc import Callable, Iterable

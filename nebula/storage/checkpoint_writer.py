@@ -1,7 +1,5 @@
 """CheckpointWriter: moves a log's checkpoint, in place or in the background."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple

@@ -21,8 +21,6 @@ the last one. These are the steps of a pass, and what a crash leaves of them:
 removed, the older records of its key are gone already, and no crash can bring a deleted key back.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from contextlib import suppress

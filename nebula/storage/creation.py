@@ -1,8 +1,6 @@
 """Creates and removes a log's directory, and recognises one that a crash left half made.
 Without a `start` file it is not a log."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from nebula.model import START, DecodeError, Position

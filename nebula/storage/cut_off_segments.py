@@ -8,8 +8,6 @@ They are in the directory `damaged`, below the log's own. It is a log itself:
 a copy of the start file, and segments under their names. So `nebula log` can read it, and publish it again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from nebula.model import Position

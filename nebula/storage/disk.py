@@ -1,8 +1,6 @@
 """The file system as storage needs it.
 `broker/disk/files.py` has the real one, `tests/support/simulator/disk.py` the simulated one."""
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager, suppress

@@ -1,8 +1,6 @@
 """Durability: how much of a log is safe, on this disk and on a quorum,
 and the marks by which the next start knows it."""
 
-from __future__ import annotations
-
 import os
 import struct
 from bisect import bisect_left

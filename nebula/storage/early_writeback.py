@@ -8,8 +8,6 @@ It promises nothing and consumes no error (rule 7 of `journal.py`). So a wrong l
 records.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import ceil
 

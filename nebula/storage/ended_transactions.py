@@ -9,8 +9,6 @@
    readers skip all that its producer has written up to there.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Collection, Iterable
 

@@ -1,7 +1,5 @@
 """Reads the segments that retention is about to delete, because the state of their producers must be kept."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 
 from nebula.model import Buffer, Position

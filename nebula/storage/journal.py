@@ -46,8 +46,6 @@ With more than 340 logs the ring grows further, so that checkpoints stay rare. I
 cache, and segments are written back between the checkpoints (`early_writeback.py`).
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Sequence
 from contextlib import closing, suppress

@@ -18,8 +18,6 @@ The file `journal.size` has a CRC-32C and the uint64 size that the journal has d
 It exists only while the journal is in use.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Sequence
 from contextlib import suppress

@@ -4,8 +4,6 @@
 A replay only overwrites bytes with the bytes that belong there, so it can be interrupted and repeated at any point.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from contextlib import closing, suppress

@@ -34,8 +34,6 @@ it must not lead out of the data directory. The longest topics do not fit there 
 and ends with +INDEX.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ It passes the same tests as NebulaLog (`tests/storage/log_contract.py`). Everyth
 called. It has segments too, because a log may only begin where a segment does.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from typing import NoReturn

@@ -5,8 +5,6 @@ for that: these segments lie before the durable start or belong to an earlier ge
 the log is closed, the remaining files stay, and the next opening finds them.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """A log's metadata: its start, terms and memberships. `NebulaLog` and `MemoryLog` each have one."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from bisect import bisect_right
 from collections.abc import Iterable, Sequence

@@ -4,8 +4,6 @@ After EIO, the range is read again page by page, and each page twice. A lack of 
 the data, and starts no repair.
 """
 
-from __future__ import annotations
-
 import errno
 
 from nebula.storage.disk import Disk, File

@@ -19,8 +19,6 @@ Rules:
 8. A batch that cannot be read is never a torn write, not even after the mark.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator
 from contextlib import closing, suppress
 from dataclasses import replace

@@ -1,8 +1,6 @@
 """Rewriting: the jobs of a compaction pass. They read and write files that nothing else changes.
 `compaction.py` explains a pass."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Generator, Iterable, Sequence
 from dataclasses import dataclass, field
 from struct import Struct

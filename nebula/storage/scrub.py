@@ -1,7 +1,5 @@
 """Scrubbing: rereads sealed segments, to find bit rot before a consumer needs the bytes (scenario 23)."""
 
-from __future__ import annotations
-
 from collections.abc import Generator
 from typing import NamedTuple
 

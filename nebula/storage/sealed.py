@@ -1,7 +1,5 @@
 """Sealed: the full segments of a log, which are read-only and opened on demand."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from contextlib import suppress
 

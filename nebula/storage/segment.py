@@ -6,8 +6,6 @@ may leave anything after the last synced batch. A batch continues the chain at `
 one if its term is the same.
 """
 
-from __future__ import annotations
-
 import struct
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterator

@@ -13,8 +13,6 @@ The *generation* increases when a replica discards its log and copies the leader
 then obsolete.
 """
 
-from __future__ import annotations
-
 import json
 import struct
 from dataclasses import dataclass

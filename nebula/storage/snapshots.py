@@ -6,8 +6,6 @@ synced, and its place is committed. So after a power failure or a truncation the
 not believed if it is torn, or if the log does not have its place.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 

@@ -13,8 +13,6 @@ Rules:
 4. If the pieces fall behind the ring by `MAX_LAG`, the rest is synced at once: a full ring would cost more.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field

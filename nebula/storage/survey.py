@@ -7,8 +7,6 @@ log must not read gigabytes on the reactor's thread. So the survey leaves a chec
 surveyed one. The note holds for one opening.
 """
 
-from __future__ import annotations
-
 from collections.abc import Generator
 
 from nebula.model import START, Position

@@ -1,7 +1,5 @@
 """The settings of one worker node, derived from those of its machine."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

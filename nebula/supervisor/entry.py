@@ -1,7 +1,5 @@
 """The entry point of a worker node's process, which runs before it starts as an ordinary node."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import signal

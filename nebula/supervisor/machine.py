@@ -7,8 +7,6 @@ A worker node that exits is restarted, with growing backoff if it exits again be
 If a worker node refuses its first start, the machine stops: retrying would not fix a setting.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -3,8 +3,6 @@
 So a standalone node can continue as the first worker node, and the names show which nodes fail together.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 

@@ -4,8 +4,6 @@ They are those that a standalone node sends to systemd, and one more when its re
 next worker node be restarted. Notifications go through an anonymous pipe, which other processes cannot open.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import suppress

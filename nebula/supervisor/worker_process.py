@@ -1,7 +1,5 @@
 """The process of one worker node: its output, its startup stages, its watchdog and its exit."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from enum import Enum

@@ -10,8 +10,6 @@
 These modules require the extra `tables`. Call `need` before importing them.
 """
 
-from __future__ import annotations
-
 import atexit
 import gc
 import os

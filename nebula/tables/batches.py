@@ -1,8 +1,6 @@
 """Converts record batches to columns of bytes.
 With the C extension, no Python runs per record, and usually none per batch."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -8,8 +8,6 @@ outside the years 1678 to 2261. Old Avro records get the defaults and the rename
 A topic without values has the columns of the newest schema of `TOPIC-value`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress

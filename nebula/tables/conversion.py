@@ -4,8 +4,6 @@ Arrow's own conversion truncates 1.5 to 1 and drops the digits of a time that th
 also parses text, because every cell of a CSV file is published as text.
 """
 
-from __future__ import annotations
-
 import math
 import re
 import struct

@@ -4,8 +4,6 @@
 Arrow's parser, without Python code per record. It returns the same rows, or None where it cannot guarantee that.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Container, Iterator
 from typing import Any

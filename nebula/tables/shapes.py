@@ -5,8 +5,6 @@ small, and those are read record by record, which finds wider types or identifie
 schema are always read record by record.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress

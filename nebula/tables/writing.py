@@ -1,7 +1,5 @@
 """Writes tables incrementally as an Arrow stream, Parquet, CSV or JSON lines, so output can be larger than memory."""
 
-from __future__ import annotations
-
 import base64
 import io
 import json

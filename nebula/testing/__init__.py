@@ -5,8 +5,6 @@ To test your own program, use `Broker`, a real broker inside the test's process.
 With pytest, the fixture `nebula` provides one.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:

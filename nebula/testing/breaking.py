@@ -4,8 +4,6 @@ The process that started the nodes injects the faults. A node reaches it through
 NEBULA_CHAOS names, which only the demo sets. A request and its response are one line of JSON each.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

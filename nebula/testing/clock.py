@@ -4,8 +4,6 @@ The wall clock jumps, and with it the clock of share groups' locks and delays.
 The monotonic clock does not, so sessions, transactions and elections do not time out.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Collection

@@ -1,7 +1,5 @@
 """Waits until a group has consumed its topics."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Mapping, Sequence
 

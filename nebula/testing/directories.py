@@ -1,7 +1,5 @@
 """Temporary directories for test clusters. Those that a killed test run leaves behind are removed by the next run."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """Runs a queue's due jobs in the thread of a test, with the same worker as in production."""
 
-from __future__ import annotations
-
 import inspect
 import time
 from collections.abc import Awaitable, Sequence

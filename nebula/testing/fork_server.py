@@ -5,8 +5,6 @@ A program with threads must not fork. So the server of forks is a process of its
 owner's commands. When the owner ends, however it ends, its nodes end too.
 """
 
-from __future__ import annotations
-
 import atexit
 import gc
 import json

@@ -4,8 +4,6 @@ The clients' clocks do not advance, so their timestamps lag the broker's clock b
 stored. Retention and compaction add that lag. The timestamps that consumers read do not change.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Collection, Sequence
 from typing import NamedTuple

@@ -4,8 +4,6 @@ The program is `minio` or `moto_server`; Nebula includes neither. moto keeps its
 So it runs behind a relay, and the relay is killed in its place.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import os

@@ -1,7 +1,5 @@
 """`WatchedCluster`: a cluster of processes for benchmarks and load tests, which fail if a node ends by itself."""
 
-from __future__ import annotations
-
 import signal
 from typing import Any
 

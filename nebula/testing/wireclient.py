@@ -1,7 +1,5 @@
 """A small blocking Kafka client for tests and the demo: one connection, and one request at a time."""
 
-from __future__ import annotations
-
 import socket
 import ssl
 import struct

@@ -4,8 +4,6 @@ A server uses `decode_request` and `encode_response`, a client `encode_request` 
 ``records`` are a view of the frame, and encoded ones are passed on as they were given, unless they are small.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping, Sequence
 from functools import cache

@@ -4,8 +4,6 @@ A broker responds in request order (gotcha 7), so a response must have the corre
 Otherwise the two sides are out of sync, and the connection must be closed.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, cast

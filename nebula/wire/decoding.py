@@ -9,8 +9,6 @@ Rules for the generated code:
 3. Unknown tags are skipped. At most `MAX_TAGS` are accepted in one place.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from itertools import groupby

@@ -3,8 +3,6 @@
 ``python -m nebula.wire.differences docs/differences.md`` writes the table into that page.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

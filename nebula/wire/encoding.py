@@ -4,8 +4,6 @@ In a dict, None for a number stands for its default.
 None for a string, array or struct stands for null if the field may be null, and for an empty one otherwise.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable, Sequence
 from itertools import groupby

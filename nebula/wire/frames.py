@@ -6,8 +6,6 @@ immediately, so its record bytes are not copied again. Small frames are copied o
 frame owns its memory: it is writable, and no later read touches it.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The keys and values of internal topics, in Kafka's own formats. Each begins with its version number."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Mapping
 from typing import Any

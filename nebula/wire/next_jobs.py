@@ -17,8 +17,6 @@ Rules:
    acknowledgements with ShareFetch or ShareAcknowledge, which report any error. Accepting a job twice is harmless.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
 from itertools import starmap

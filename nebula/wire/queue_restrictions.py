@@ -1,7 +1,5 @@
 """The pause and the limits of a queue, as clients see them: in group configs, and in responses to workers."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Parses the text in `nebula.wire.schemas`, which describes Kafka's messages, into schemas and fields."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 MAX = 1 << 15

@@ -4,8 +4,6 @@ A client never sends the broker more than the *salted* password.
 The broker keeps two keys made from that, and neither the password nor the salted password can be computed from them.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import unicodedata

@@ -1,7 +1,5 @@
 """A Python function under construction: lines of source, the objects they refer to, and fresh names."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any

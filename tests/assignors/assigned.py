@@ -4,8 +4,6 @@
 it needs a JDK and the jars of the interop tests.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import subprocess

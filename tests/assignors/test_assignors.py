@@ -1,7 +1,5 @@
 """Assignors: Java's rules, other clients as judges, and bytes that they read."""
 
-from __future__ import annotations
-
 import random
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """A cluster in memory, as backups see it. It can show states that a real one reaches only by failures and races."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """Backups of a real broker, and their way back into another one."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import json

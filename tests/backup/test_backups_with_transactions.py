@@ -1,7 +1,5 @@
 """Backups of a broker that has open transactions."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from itertools import islice
 

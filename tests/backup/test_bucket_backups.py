@@ -1,7 +1,5 @@
 """`nebula backup` and `nebula sql -o` with `s3://` URLs, against a real S3 server."""
 
-from __future__ import annotations
-
 import io
 import os
 import threading

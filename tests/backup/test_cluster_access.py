@@ -1,7 +1,5 @@
 """The requests that `MemoryCluster` replaces, on a real broker."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup.cluster_access import ClusterAccess, StoredOffset

@@ -1,7 +1,5 @@
 """Backups and restores of all that is not a record: positions, configs, users, ACLs, quotas and mirrors."""
 
-from __future__ import annotations
-
 import json
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """Backups that continue earlier ones, of partitions that fail, lose records or are compacted."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

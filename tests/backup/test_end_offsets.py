@@ -1,7 +1,5 @@
 """The end offsets of a backup divide no transaction and no delivery, or the backup says that they may."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from nebula.backup.cluster_access import StoredOffset

@@ -1,7 +1,5 @@
 """Backups and restores of which a part fails or is refused: the rest is done, and that part is named."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Backups of a real broker that are interrupted, or restored in part."""
 
-from __future__ import annotations
-
 from contextlib import closing, contextmanager
 
 from confluent_kafka import Consumer

@@ -1,7 +1,5 @@
 """Which records of a registry may follow those of another. `tests.system.copies` tests the commands."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup.registry_merge import compare_registries

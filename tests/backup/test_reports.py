@@ -1,7 +1,5 @@
 """Reports that a node refuses to a backup."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """`nebula log rescue`: retention, and the positions of groups at new offsets."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

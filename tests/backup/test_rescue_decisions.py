@@ -1,7 +1,5 @@
 """Rescues of a node's files into a cluster in memory: what is published, refused and reported."""
 
-from __future__ import annotations
-
 import shutil
 from functools import partial
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A cluster with every kind of state, restored from a backup and rescued from its files."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """Restores of topics: their records and configs, reruns, and what must not be overwritten."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from nebula.backup import making, restoring

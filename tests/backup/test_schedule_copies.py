@@ -1,7 +1,5 @@
 """Backups and mirrors of a topic and its schedule topic that end at different moments."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Copies of a topic and its schedule topic that end at different moments."""
 
-from __future__ import annotations
-
 import time
 from unittest import mock
 

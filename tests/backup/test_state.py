@@ -1,8 +1,6 @@
 """A cluster with every kind of state, restored from a backup and rescued from its files.
 Each kind is compared, or excluded by name."""
 
-from __future__ import annotations
-
 import base64
 import dataclasses
 import json

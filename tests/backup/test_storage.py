@@ -1,7 +1,5 @@
 """The lock of a backup in a bucket, the permissions of its files, and the formats of its catalog."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

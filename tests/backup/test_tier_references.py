@@ -1,7 +1,5 @@
 """Reading a backup that refers to tier objects which overlap, are corrupt or are gone."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import threading

@@ -1,7 +1,5 @@
 """Backups of tiered topics, `nebula tier check` and `nebula topic describe`, with real tiers."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import shutil

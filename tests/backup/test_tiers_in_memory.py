@@ -1,7 +1,5 @@
 """Backups that refer to the objects of a tier, and restores from the tier alone."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from functools import partial

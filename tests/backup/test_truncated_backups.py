@@ -1,7 +1,5 @@
 """Backups whose files have lost their ends, as after a copy that was interrupted."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from datetime import UTC, datetime
 from unittest import mock

@@ -1,7 +1,5 @@
 """`nebula backup` of a cluster that is written to, and into another one, while leaders are killed."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import threading

@@ -1,7 +1,5 @@
 """A node's settings: the precedence of sources, the errors for invalid values, and the page that lists them."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from typing import Any

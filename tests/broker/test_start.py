@@ -1,7 +1,5 @@
 """Refused starts and clean stops of one process, as an operator sees them."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """An object store in memory, whose requests end at once."""
 
-from __future__ import annotations
-
 from nebula.buckets import ObjectMissing, StoredObject, StoreError
 
 

@@ -1,7 +1,5 @@
 """The requests of `S3Bucket`, with obstore's store in memory in place of its S3 client. Nothing is sent."""
 
-from __future__ import annotations
-
 import io
 from pathlib import Path
 from unittest import mock

@@ -1,7 +1,5 @@
 """`nebula.buckets` against a real S3 server."""
 
-from __future__ import annotations
-
 import io
 import os
 from pathlib import Path

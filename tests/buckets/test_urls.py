@@ -1,7 +1,5 @@
 """Validation of bucket URLs and keys, which sends no request. `tests.buckets.test_server` uses a server."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 from unittest import mock

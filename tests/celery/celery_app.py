@@ -1,8 +1,6 @@
 """The Celery application of `tests.celery.test_workers`.
 Its tasks log their runs to files, which tests read without the broker."""
 
-from __future__ import annotations
-
 import ctypes
 import json
 import os

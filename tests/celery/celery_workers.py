@@ -1,7 +1,5 @@
 """Real Celery workers for tests, with an application that sends them tasks."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

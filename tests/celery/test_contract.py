@@ -1,7 +1,5 @@
 """The contract of docs/jobs.md and the settings of docs/celery.md, with real Celery workers."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Commands on the first topic of a Celery queue that has priorities."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing import Broker

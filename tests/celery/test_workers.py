@@ -1,7 +1,5 @@
 """Each feature that docs/celery.md lists, with real Celery workers. Tests that stop no worker share one."""
 
-from __future__ import annotations
-
 import atexit
 import json
 import os

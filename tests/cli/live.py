@@ -1,7 +1,5 @@
 """Three real nodes in this process, and commands that speak to them from another thread."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from time import monotonic

@@ -1,7 +1,5 @@
 """Running commands in this process, and reading what they print."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

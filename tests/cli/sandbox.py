@@ -6,8 +6,6 @@ read-only but for the directory, the process has no capabilities, and the kernel
 unit does not list.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import subprocess

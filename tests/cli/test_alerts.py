@@ -1,8 +1,6 @@
 """Bad nights of real nodes: `nebula doctor` tells of each,
 and Prometheus' own engine fires its alert from what the nodes show."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Behavior of all commands: fast help, suggestions for misspelled words, and one-line errors."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The demo's counts while its nodes fail."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cli.demo_counter import Count

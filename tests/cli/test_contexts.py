@@ -1,7 +1,5 @@
 """Which cluster a command speaks to: addresses, contexts, and nodes that were met before."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

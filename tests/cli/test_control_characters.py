@@ -1,7 +1,5 @@
 """No command prints the control characters of a name that a client has chosen."""
 
-from __future__ import annotations
-
 import io
 import os
 import re

@@ -1,7 +1,5 @@
 """`nebula demo`: the main job in one command, its verdict, and that it leaves nothing behind however it ends."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

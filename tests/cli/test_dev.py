@@ -1,7 +1,5 @@
 """`nebula dev`: a broker for coding, with the pages of a real one."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

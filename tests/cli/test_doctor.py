@@ -1,7 +1,5 @@
 """The findings that `nebula doctor` derives from the nodes' reports."""
 
-from __future__ import annotations
-
 from itertools import count
 from types import SimpleNamespace
 from typing import Any

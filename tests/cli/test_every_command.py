@@ -1,8 +1,6 @@
 """Every command that uses a cluster: without each of its permissions, without the nodes' reports,
 and in the audit log."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """The messages of a node that has secured itself at its first start."""
 
-from __future__ import annotations
-
 import os
 from types import SimpleNamespace
 from typing import Any

@@ -1,8 +1,6 @@
 """Generated texts: every expression names a metric that a node shows.
 `tests.cli.test_systemd` has systemd read the unit."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

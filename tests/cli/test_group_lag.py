@@ -1,7 +1,5 @@
 """`nebula group lag` in a cluster with many groups, and `nebula group alter`."""
 
-from __future__ import annotations
-
 import json
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Crashed members and rebalances in `nebula explain GROUP` and `nebula group describe`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The command against a cluster of which a part is dead or hangs: that is when people need it most."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,8 +1,6 @@
 """The health of partitions as `nebula explain` and `nebula topic` show it:
 from the nodes' reports, or from Kafka's metadata."""
 
-from __future__ import annotations
-
 import json
 from contextlib import nullcontext
 

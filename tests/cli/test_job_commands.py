@@ -1,7 +1,5 @@
 """`nebula job` and the client's methods behind it, with a real broker and a real worker."""
 
-from __future__ import annotations
-
 import json
 import re
 import shlex

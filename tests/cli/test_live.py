@@ -1,7 +1,5 @@
 """Commands against nodes that run in this process."""
 
-from __future__ import annotations
-
 import json
 from unittest import mock
 

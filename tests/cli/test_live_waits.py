@@ -1,7 +1,5 @@
 """Commands against nodes in this process, in cases that wait for timeouts, heartbeats or measurements."""
 
-from __future__ import annotations
-
 import re
 from datetime import datetime, timedelta
 from itertools import islice

@@ -1,7 +1,5 @@
 """`nebula log` on the files of a stopped node."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -1,8 +1,6 @@
 """Streams that are full, closed or not read, wrong words, and the examples in the help:
 what a shell sees of the command."""
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

@@ -1,7 +1,5 @@
 """Prometheus reads what `nebula generate` writes, and has something to show for every graph of the dashboard."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Taking a node off the cluster, and moving replicas."""
 
-from __future__ import annotations
-
 from threading import Event
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Removed names of settings, Kafka's spellings of flags, and the headings of tables."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

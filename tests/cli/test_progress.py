@@ -1,7 +1,5 @@
 """Bars: how far, how fast, how long still; on terminals only."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import pty

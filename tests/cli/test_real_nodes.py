@@ -1,7 +1,5 @@
 """The command `nebula` against three real nodes, the way a person uses it."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

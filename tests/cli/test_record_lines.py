@@ -1,7 +1,5 @@
 """Lines that `topic produce` publishes, and what it says when it stops at one."""
 
-from __future__ import annotations
-
 import io
 import json
 from types import SimpleNamespace

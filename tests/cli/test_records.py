@@ -1,7 +1,5 @@
 """`nebula topic consume`: what a terminal is given. `nebula topic produce`: options that contradict each other."""
 
-from __future__ import annotations
-
 import io
 import sys
 from collections.abc import Iterator

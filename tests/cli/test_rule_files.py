@@ -1,7 +1,5 @@
 """Files with rules, for `nebula acl add --file`."""
 
-from __future__ import annotations
-
 import io
 import os
 from typing import Any

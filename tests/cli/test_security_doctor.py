@@ -1,7 +1,5 @@
 """The advice of `nebula doctor` while an open cluster is being secured."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

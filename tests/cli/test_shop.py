@@ -1,7 +1,5 @@
 """The made-up shop of `nebula demo --keep`."""
 
-from __future__ import annotations
-
 import json
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Commands while a node's process is stopped by SIGSTOP: it accepts connections, and answers nothing."""
 
-from __future__ import annotations
-
 import json
 import shlex
 import signal

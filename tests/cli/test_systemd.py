@@ -1,7 +1,5 @@
 """The unit that `nebula generate systemd` writes, as systemd reads it."""
 
-from __future__ import annotations
-
 import os
 import shlex
 import signal

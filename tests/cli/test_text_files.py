@@ -1,7 +1,5 @@
 """Passwords and settings in files, as editors and shells of Windows save them."""
 
-from __future__ import annotations
-
 import io
 import os
 from typing import Any

@@ -1,7 +1,5 @@
 """The command at a TLS listener."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import tempfile

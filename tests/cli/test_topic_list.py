@@ -1,7 +1,5 @@
 """`nebula topic list` in a cluster with many topics, and `nebula bench` in one that makes none by itself."""
 
-from __future__ import annotations
-
 import json
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """`nebula txn`, and what `nebula explain` says of open transactions, with a node that runs in this process."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from typing import Any

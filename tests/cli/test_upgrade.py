@@ -1,7 +1,5 @@
 """`nebula upgrade`: what a cluster of an older release may use, and when."""
 
-from __future__ import annotations
-
 from nebula.broker.control.identity import Identity
 from nebula.levels import NEWEST, OLDEST, Level
 from nebula.model import Voter

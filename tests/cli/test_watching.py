@@ -1,7 +1,5 @@
 """`nebula raft`, and what it says while nodes go and come back."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,8 +1,6 @@
 """A coordinator for `World` that assigns partitions itself (KIP-848):
 the server's own state machine behind the heartbeats."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A coordinator for `World`: the server's own group state machine behind the calls."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import count
 from typing import Any

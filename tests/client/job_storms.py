@@ -6,8 +6,6 @@ No record may be lost, and a consumer group may repeat one only after its worker
 Each scheduled record must arrive once, and not early. The exit status is 1 otherwise.
 """
 
-from __future__ import annotations
-
 import argparse
 import re
 import signal

@@ -1,7 +1,5 @@
 """A server on a port of its own, with or without TLS, that answers as a node of `World` does."""
 
-from __future__ import annotations
-
 import datetime
 import ipaddress
 import os

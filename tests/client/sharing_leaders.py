@@ -1,8 +1,6 @@
 """Leaders and a coordinator for `World` that serve share groups (KIP-932),
 with the server's own state of acquired records."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from nebula import wire

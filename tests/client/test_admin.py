@@ -1,7 +1,5 @@
 """Changes to topics whose responses are lost: the client retries, and treats "already done" as success."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

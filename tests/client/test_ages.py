@@ -1,7 +1,5 @@
 """Since when records wait: timestamps of the first record at an offset, at a bounded cost."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire

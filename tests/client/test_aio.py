@@ -1,7 +1,5 @@
 """The asyncio client under plain `asyncio.run`, against a real broker in this process."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Argument checks: all clients accept the same values, and refuse others at once, naming the argument."""
 
-from __future__ import annotations
-
 import inspect
 import math
 import os

@@ -1,8 +1,6 @@
 """At-least-once delivery: however and wherever a consumer is stopped,
 the next member receives every unfinished record."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable

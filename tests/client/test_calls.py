@@ -1,7 +1,5 @@
 """Calls as newcomers write them: the natural forms work, and the errors for common mistakes show the right call."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The Twisted client on the real reactor while the system's clock is set back."""
 
-from __future__ import annotations
-
 import time
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """What tools see of the clients, and where a new share group starts."""
 
-from __future__ import annotations
-
 import inspect
 import typing
 from typing import Any

@@ -1,7 +1,5 @@
 """One connection: version negotiation, servers of other protocols, and timeouts."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import ssl

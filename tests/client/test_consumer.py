@@ -1,7 +1,5 @@
 """Consuming by assignment: every record once and in order, from where one asked, through fail-overs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The contract of the three clients: each program runs with threads, asyncio and Twisted, against a real broker."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import inspect

@@ -1,7 +1,5 @@
 """Members of a group whose coordinator assigns (KIP-848), against the server's own state machine."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

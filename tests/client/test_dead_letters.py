@@ -1,7 +1,5 @@
 """Dead letters: one bad record must not hold up a partition, and no good one may be set aside."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import json

@@ -1,7 +1,5 @@
 """The Twisted client on a reactor in memory: Deferreds fire, fail and are cancelled as their docstrings say."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import CancelledError, Deferred

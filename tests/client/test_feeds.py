@@ -1,8 +1,6 @@
 """The core's side of workers, with simulated time: order across rebalances, commits, limits,
 and the jobs of a queue."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

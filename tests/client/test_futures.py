@@ -1,7 +1,5 @@
 """The futures of `publish_later`, which create their locks only when they are needed."""
 
-from __future__ import annotations
-
 import gc
 import sys
 import threading

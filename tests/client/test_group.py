@@ -1,7 +1,5 @@
 """Group members against the server's state machine: assignments, commits and evictions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 from unittest import mock

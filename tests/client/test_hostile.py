@@ -1,8 +1,6 @@
 """Both faces against a node that misbehaves, through real sockets:
 clear errors, bounded memory, nothing stored twice."""
 
-from __future__ import annotations
-
 import random
 import socket
 import struct

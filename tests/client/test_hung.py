@@ -1,7 +1,5 @@
 """Nodes that keep their connections open but do not respond. Producers, consumers and groups must fail over soon."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

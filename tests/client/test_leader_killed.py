@@ -1,7 +1,5 @@
 """The Python clients while the leader of their partitions is killed."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Programs that fork, exit or get a signal while they have open clients."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from typing import Any

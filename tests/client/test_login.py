@@ -1,7 +1,5 @@
 """The client's authentication, and its handling of a broker's responses."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from scramp import ScramMechanism

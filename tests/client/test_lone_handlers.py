@@ -1,7 +1,5 @@
 """A worker with and without its short paths, over TLS with SASL, while processes get signals."""
 
-from __future__ import annotations
-
 import signal
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """The event loop and the promises of the client's core."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

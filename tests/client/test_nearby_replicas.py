@@ -1,7 +1,5 @@
 """Reading from a replica in the client's rack."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

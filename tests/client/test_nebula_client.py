@@ -1,7 +1,5 @@
 """`NebulaClient` against three real nodes, and against Apache Kafka."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Outages of the whole cluster: a consumer without a limit keeps waiting, and one with a limit gets an error."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import ensureDeferred

@@ -1,7 +1,5 @@
 """Input is finished only after its work is, in all three clients, against a real broker."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import gc

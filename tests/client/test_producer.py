@@ -1,7 +1,5 @@
 """Publishing, with everything that can go wrong on the way: each record once, in order, within its deadline."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Programs that exit or get a signal while they have open clients."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import time

@@ -1,7 +1,5 @@
 """The rules of Kafka's protocol for a client: when to wait, which node to ask, and when to retry."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

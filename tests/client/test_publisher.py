@@ -1,7 +1,5 @@
 """Publishing without waiting, faster than the cluster takes; and callers whose time is over."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

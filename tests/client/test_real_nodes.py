@@ -1,7 +1,5 @@
 """The Python client and real nodes, in cases that wait for timeouts or heartbeats."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import NebulaClient

@@ -1,7 +1,5 @@
 """The Twisted client on the real reactor against three real nodes."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from collections.abc import Awaitable, Callable

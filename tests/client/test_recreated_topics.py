@@ -1,7 +1,5 @@
 """A topic that is deleted and created again is another topic: offsets and deletions of the first do not apply to it."""
 
-from __future__ import annotations
-
 from itertools import islice
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The jobs that count as redelivered after a change of leader."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing import Broker

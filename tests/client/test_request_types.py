@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+from annotationlib import Format, get_annotations
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -35,9 +36,10 @@ class RequestTypeTests(SynchronousTestCase):
         names = {key: name for name, key in wire.NUMBERS.items()}
         keys = {constant: key for constant, key in vars(apis).items() if type(key) is int}
         self.assertLessEqual(set(apis.HIGHEST), set(keys.values()))
+        annotations = get_annotations(apis, format=Format.STRING)
         for constant, key in keys.items():
             expected = f"ApiKey[bodies.{names[key]}Request, bodies.{names[key]}Response]"
-            self.assertEqual(apis.__annotations__[constant], expected)
+            self.assertEqual(annotations[constant], expected)
 
     @in_tier("gate")
     def test_types_are_not_imported(self):

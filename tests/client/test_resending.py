@@ -1,7 +1,5 @@
 """Resending dead letters: each goes back once, and only where its writer could have put it."""
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 from random import Random

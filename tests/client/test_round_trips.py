@@ -5,8 +5,6 @@ Classes, their schemas and their values are generated together.
 `tests.client.test_serialization_with_registry` does the same with pydantic's models.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection, Iterable, MutableSequence
 from collections.abc import Set as AbstractSet

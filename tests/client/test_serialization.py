@@ -1,8 +1,6 @@
 """Values through JSON, Avro and Protobuf and back, and the client's requests to a registry.
 `tests.client` has a real one."""
 
-from __future__ import annotations
-
 import json
 import socket
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """pydantic's models and registered schemas. Confluent's serializers read what the client writes, and the reverse."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 from dataclasses import make_dataclass

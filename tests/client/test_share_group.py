@@ -1,7 +1,5 @@
 """Members of share groups (KIP-932), against the server's own state of acquired records."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

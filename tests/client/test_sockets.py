@@ -1,8 +1,6 @@
 """The blocking client on real sockets, with and without TLS,
 against a server that answers as a node of `World` does."""
 
-from __future__ import annotations
-
 import os
 import socket
 import ssl

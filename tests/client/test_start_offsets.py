@@ -1,7 +1,5 @@
 """Start positions in a log that grows while they are resolved."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.checked_calls import at_once

@@ -1,7 +1,5 @@
 """OpenTelemetry: the spans of all three clients, and one trace across them and confluent-kafka's instrumentation."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import sys

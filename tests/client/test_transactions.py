@@ -1,7 +1,5 @@
 """Transactions of our client: all of it or nothing, offsets included, and each kind of failure by its own name."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import os

@@ -1,8 +1,6 @@
 """Our own client reads, transforms and writes with exactly-once, while nodes are killed:
 the ten lines of the manual."""
 
-from __future__ import annotations
-
 import signal
 from collections import Counter
 from contextlib import ExitStack

@@ -1,8 +1,6 @@
 """Producers under random trouble: everything goes wrong at once, deadlines pass,
 and every result that a caller got must be true."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

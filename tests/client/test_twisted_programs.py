@@ -1,7 +1,5 @@
 """Programs that use the Twisted client with other reactors, or are stopped by a signal."""
 
-from __future__ import annotations
-
 import os
 import sys
 

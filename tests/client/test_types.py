@@ -1,7 +1,5 @@
 """The manual's programs and the example service pass pyright and mypy, and both checkers still find mistakes."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -1,8 +1,6 @@
 """`run` in all three clients, against a real broker.
 `test_feeds` has rebalances and the limits, with simulated time."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import random

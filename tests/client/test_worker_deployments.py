@@ -1,8 +1,6 @@
 """Workers are started, stopped and killed while nodes are killed:
 no record is lost, and only a killed worker's records are repeated."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """A worker that subscribes by a pattern."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.client.test_contract import PATIENCE

@@ -1,7 +1,5 @@
 """Transactions for `World`: the server's own state transitions, and a check of the committed records."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from nebula import wire

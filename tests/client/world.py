@@ -3,8 +3,6 @@
 Requests and answers pass through Nebula's real codecs; nodes keep logs and producers' sequences as brokers do.
 """
 
-from __future__ import annotations
-
 import random
 from bisect import bisect_left
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """One group of the consumer protocol with its log, and time as a number. The tests of such groups share it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 

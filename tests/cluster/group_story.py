@@ -1,7 +1,5 @@
 """One group and its members, with time as a number. The tests of groups share it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

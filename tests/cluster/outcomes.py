@@ -1,7 +1,5 @@
 """The responses and refusals of groups, as values that tests can compare."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

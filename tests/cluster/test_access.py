@@ -1,7 +1,5 @@
 """Access control in the cluster's state."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """ACLs: the decision, its index, and the removal of rules."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The decisions of retention and compaction: which segments are deleted, and which are kept for groups."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

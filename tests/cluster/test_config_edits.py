@@ -1,7 +1,5 @@
 """Changes of configs, in the controller's state: operations, defaults of the whole cluster, refusals."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.cleaning import RetentionConfig

@@ -1,7 +1,5 @@
 """The reference page of configs matches the code."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.config_reference import page

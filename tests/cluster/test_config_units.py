@@ -1,7 +1,5 @@
 """Configs with units."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.config_units import in_words, plain_number, plain_rate

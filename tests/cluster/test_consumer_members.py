@@ -1,8 +1,6 @@
 """Members of a group of the consumer protocol, as clients behave,
 while answers are lost and members and coordinators die at random."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

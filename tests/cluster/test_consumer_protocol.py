@@ -1,7 +1,5 @@
 """The state machine of groups that use the consumer protocol (KIP-848): epochs, refusals, and log records."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from nebula.cluster.groups import GroupError

@@ -1,7 +1,5 @@
 """The reported reasons for new epochs of groups whose coordinator assigns the partitions."""
 
-from __future__ import annotations
-
 from nebula.cluster.groups import RebalanceLog
 from nebula.cluster.groups.rebalances import EpochHistory
 from tests.cluster.consumer_story import ConsumerStory

@@ -1,7 +1,5 @@
 """The definitions of equal logs and of the same history."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

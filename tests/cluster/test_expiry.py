@@ -1,7 +1,5 @@
 """Offset expiry, for a table of groups in each state."""
 
-from __future__ import annotations
-
 import struct
 
 from nebula.cluster.groups import Committed

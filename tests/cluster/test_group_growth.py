@@ -1,8 +1,6 @@
 """The cost of groups at ten times the size. If one of these failed, a large group would make its coordinator stand
 still."""
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Callable

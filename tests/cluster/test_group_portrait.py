@@ -1,7 +1,5 @@
 """The description of a group that explains why it does not consume."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Edge cases of consumer groups: misbehaving members, static members, re-entrant clients, and the rebalance history."""
 
-from __future__ import annotations
-
 import struct
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The state machine of a consumer group: every transition and refusal, with time as a number."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Commands as the releases wrote them into the controller's log."""
 
-from __future__ import annotations
-
 from typing import get_args
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Levels: the formats that a cluster writes during an upgrade, and the features that it does not use yet."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from unittest import mock

@@ -1,7 +1,5 @@
 """Drained nodes and recreated partitions in the cluster's state."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.commands import (

@@ -1,7 +1,5 @@
 """Mirrors in the cluster's state."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Reassignments and added partitions, in the controller's state."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """A replica's state for the transactions in its partition, and for their producers."""
 
-from __future__ import annotations
-
 import random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Replicas in racks."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from hypothesis import given

@@ -1,7 +1,5 @@
 """A replica's state for idempotent producers: its size limit, its order of eviction, and its snapshots."""
 
-from __future__ import annotations
-
 import json
 import random
 

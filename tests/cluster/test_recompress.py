@@ -1,7 +1,5 @@
 """compression.type: batches are stored as their topic wants them."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The records of internal topics, byte for byte as released versions wrote them."""
 
-from __future__ import annotations
-
 from ast import literal_eval
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The assignment of partitions to the members of a share group."""
 
-from __future__ import annotations
-
 import random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Share partitions: the records that members acquire, and the effects of acknowledgements."""
 
-from __future__ import annotations
-
 import random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The partition of the state topic that has a share state."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.commands import CreateTopic, DeleteTopic, FinalizeLevel, RegisterNode

@@ -1,7 +1,5 @@
 """ClusterState: ids, topics and refusals, the same on every node."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The state machine of Kafka Streams groups (KIP-1071): topologies, tasks, and log records."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

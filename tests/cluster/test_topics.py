@@ -1,7 +1,5 @@
 """Names, configs and placement."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from hypothesis import given

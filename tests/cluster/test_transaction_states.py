@@ -1,7 +1,5 @@
 """The states of one transactional ID: responses that match Kafka 4.3's, and invariants for any sequence of requests."""
 
-from __future__ import annotations
-
 from itertools import product
 
 from hypothesis import given, settings

@@ -1,7 +1,5 @@
 """The validation of records: refusals, their error codes, and corrections of headers."""
 
-from __future__ import annotations
-
 import struct
 
 from hypothesis import given

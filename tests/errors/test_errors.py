@@ -1,7 +1,5 @@
 """The registry of errors: complete, and the only place where causes and remedies are written."""
 
-from __future__ import annotations
-
 import re
 
 from kio.schema.errors import ErrorCode

@@ -1,7 +1,5 @@
 """Generated gossip messages from unknown senders and from members that have proved their addresses."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from hypothesis import given, settings

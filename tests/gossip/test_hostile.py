@@ -1,7 +1,5 @@
 """Datagrams from anybody: nothing raises, nothing grows, nothing is believed, nobody is flooded (scenario 78)."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

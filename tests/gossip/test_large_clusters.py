@@ -1,7 +1,5 @@
 """Gossip in large simulated clusters, and under long packet loss."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.gossip.world import World, all_alive

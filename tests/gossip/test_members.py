@@ -1,7 +1,5 @@
 """Members find each other, notice deaths and returns, and are not fooled by loss, pauses and partitions."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.gossip import GossipSettings

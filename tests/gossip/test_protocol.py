@@ -1,7 +1,5 @@
 """GossipProtocol over memory: ticks, resolving, events and the end."""
 
-from __future__ import annotations
-
 import random
 import time
 from typing import Any

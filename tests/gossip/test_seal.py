@@ -1,7 +1,5 @@
 """Sealed datagrams: forged, repeated, late, and sealed with a new key."""
 
-from __future__ import annotations
-
 import random
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """SWIM in a simulated network of datagrams."""
 
-from __future__ import annotations
-
 import random
 
 from hypothesis import given

@@ -1,8 +1,6 @@
 """A network of gossiping nodes in one process: seeded, with loss, delay, partitions and restarts;
 no clock but its own."""
 
-from __future__ import annotations
-
 import heapq
 import random
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Fetch requests for the fast path alone, whole or corrupt, and the check of whatever it responds."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

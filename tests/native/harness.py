@@ -1,7 +1,5 @@
 """The fast path of a compiled extension without a node around it: its files and sockets are in memory."""
 
-from __future__ import annotations
-
 import struct
 from collections import defaultdict
 from collections.abc import Iterable

@@ -1,7 +1,5 @@
 """A Python model of the fast path's handling of a client's bytes, without a node: `take`."""
 
-from __future__ import annotations
-
 import struct
 from typing import Protocol
 

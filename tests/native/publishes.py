@@ -1,7 +1,5 @@
 """Produce requests as they come from sockets: whole, cut and damaged, everyday ones and others."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Nebula is installed with a C extension wherever some compiler can make it, and without one elsewhere."""
 
-from __future__ import annotations
-
 import io
 import os
 import sys

@@ -1,8 +1,6 @@
 """The fast path accepts what its model in Python accepts, however the bytes are cut or corrupted.
 `tests.system.simulation` has whole nodes."""
 
-from __future__ import annotations
-
 import errno
 import random
 import struct

@@ -1,7 +1,5 @@
 """The kernel in C does exactly what the one in Python does, with whole, cut and damaged bytes."""
 
-from __future__ import annotations
-
 import os
 import random
 import struct

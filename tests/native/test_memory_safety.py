@@ -1,7 +1,5 @@
 """The C extension reads nothing but what it was given. AddressSanitizer sees each byte that it touches."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

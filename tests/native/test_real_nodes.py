@@ -1,7 +1,5 @@
 """librdkafka publishes without a break to nodes with the fast path, with TLS and without, while leaders are killed."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """The C extension releases every reference that it takes."""
 
-from __future__ import annotations
-
 import gc
 import random
 import sys

@@ -1,7 +1,5 @@
 """Real nodes whose C extension runs under AddressSanitizer and UBSan, while its system calls are cut short or fail."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 import time

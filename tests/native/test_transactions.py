@@ -1,7 +1,5 @@
 """A leader's transactions on the fast path, compared with what Python decides for the same batches and markers."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from typing import Any

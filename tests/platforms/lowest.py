@@ -1,8 +1,6 @@
 """Runs the quick tier, or the tests that are named, with the lowest allowed version of each direct
 dependency: `make lowest`."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from pathlib import Path

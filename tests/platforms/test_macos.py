@@ -1,7 +1,5 @@
 """`nebula demo` and `nebula dev` in processes that imitate macOS."""
 
-from __future__ import annotations
-
 from tests.platforms.test_other_systems import ImitationTestCase
 
 TIER = "full"

@@ -1,7 +1,5 @@
 """The hash of keys without the C extension, the limits of patterns, and the commands that install extras."""
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

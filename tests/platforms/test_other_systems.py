@@ -1,7 +1,5 @@
 """The client, the CLI and the test broker in processes that imitate macOS and Windows."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

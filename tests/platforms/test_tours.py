@@ -1,7 +1,5 @@
 """The first steps of a user, in processes that imitate macOS and Windows."""
 
-from __future__ import annotations
-
 from nebula.testing import Broker
 from tests.platforms.test_other_systems import HERE, ImitationTestCase
 

@@ -5,8 +5,6 @@ python tests/platforms/tour.py              starts the test broker (Linux and ma
 python tests/platforms/tour.py HOST:PORT    uses a running broker that is reserved for this (Windows)
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -4,8 +4,6 @@ It needs Debian's `wine` and `wine64`, and `micromamba` for conda-forge's Python
 Its files in `build/wine` are large, so CI leaves it out.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

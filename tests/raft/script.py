@@ -49,8 +49,6 @@ Single steps, in which the model checker (`tests.raft.model`) prints its counter
                                         know where it ended
 """
 
-from __future__ import annotations
-
 import inspect
 import math
 import random

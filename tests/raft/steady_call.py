@@ -3,8 +3,6 @@
 The rows are made and applied by the broker's own `SteadyGroups`. Only the replica and the node around it are stand-ins.
 """
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import NamedTuple
 

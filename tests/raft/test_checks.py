@@ -1,7 +1,5 @@
 """The checks that stay on in every node. Each test corrupts a node's state, as a bug would."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import START, InvariantBroken, Position

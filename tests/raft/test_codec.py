@@ -1,7 +1,5 @@
 """The encoding of Raft messages: valid ones survive a round trip, and those of impossible logs are refused."""
 
-from __future__ import annotations
-
 import struct
 from dataclasses import replace
 from typing import Any

@@ -1,8 +1,6 @@
 """A leader's process is gone, and the two other voters know it:
 they elect a successor without waiting for an election timeout."""
 
-from __future__ import annotations
-
 import random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Replication of compacted logs: a filler replaces entries, and the follower may have some of those already."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import Position

@@ -1,7 +1,5 @@
 """A node that does not know where its log ended (durability rule 13)."""
 
-from __future__ import annotations
-
 import random
 
 from twisted.trial.unittest import SynchronousTestCase

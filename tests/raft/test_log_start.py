@@ -1,7 +1,5 @@
 """The start of the logs in a group: followers move theirs too, and one whose log ends before it starts over (§7)."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import Position

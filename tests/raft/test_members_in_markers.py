@@ -1,7 +1,5 @@
 """Membership changes that take no offset, because the marker of a new term carries them (membership rule 4)."""
 
-from __future__ import annotations
-
 import random
 
 from twisted.trial.unittest import SynchronousTestCase

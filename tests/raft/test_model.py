@@ -1,7 +1,5 @@
 """Raft's safety properties hold in every state of the model checker's scenarios: see `tests.raft.model`."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.raft.model.scenarios import SCENARIOS

@@ -1,7 +1,5 @@
 """The checks on the fast path's progress, before it enters Raft's state."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import InvariantBroken, Position

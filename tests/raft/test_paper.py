@@ -1,7 +1,5 @@
 """Paper tests: each quotes the sentence it checks."""
 
-from __future__ import annotations
-
 import random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,8 +1,6 @@
 """A leader throttles its messages to a follower that is silent or rejects them.
 Also the messages of a leader that stops."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

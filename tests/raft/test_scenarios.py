@@ -1,8 +1,6 @@
 """Scenarios of `tests/scenarios.md` that need a cluster or a certain order of messages;
 the rest are scripts and simulations."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import START, Position, Voter

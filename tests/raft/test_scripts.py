@@ -1,7 +1,5 @@
 """The golden scripts in `scripts/`: each is a story, and has one outcome (see `script.py` for the commands)."""
 
-from __future__ import annotations
-
 import os
 from pathlib import Path
 

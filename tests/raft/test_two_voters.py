@@ -1,8 +1,6 @@
 """Groups of two voters, which need each other: how a group grows from one to two,
 and shrinks when the second one dies."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.raft.node import ChangeRefused

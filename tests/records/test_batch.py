@@ -1,7 +1,5 @@
 """Record batches: header view, stamp, checks, codecs; compared with a builder nobody here wrote."""
 
-from __future__ import annotations
-
 from aiokafka.record.default_records import DefaultRecordBatch
 from crc32c import crc32c
 from hypothesis import given

@@ -1,7 +1,5 @@
 """Record lines, and JSON that is passed on unchanged."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Requests to a node's HTTP port, as curl would make them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from http.client import HTTPConnection, HTTPResponse

@@ -1,7 +1,5 @@
 """The registry's API over an in-memory store: the response to each request, and the records that it writes."""
 
-from __future__ import annotations
-
 import json
 from hashlib import md5
 from typing import Any

@@ -1,7 +1,5 @@
 """Decoding by a schema: every value arrives as it was written, and bytes that only look like a schema's stay bytes."""
 
-from __future__ import annotations
-
 import json
 import pickle
 from datetime import UTC, date, datetime, time

@@ -4,8 +4,6 @@ Each test generates a schema and changes one or two of its parts at random. The 
 Google's library, which share no code with the rules. The generators avoid the exceptions that the manual lists.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Iterator
 from copy import deepcopy

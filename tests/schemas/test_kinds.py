@@ -1,7 +1,5 @@
 """Avro, JSON Schema and Protobuf: validity, equality, compatibility, and the decoding of records."""
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -5,8 +5,6 @@ schema has that field, the note "new". It says `written`, or `refused STATUS`. `
 schema sees them, and says `ID:NOTE` of each.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Callable

@@ -1,8 +1,6 @@
 """The registry's own parser for Protobuf: it agrees with protoc on valid files,
 and also takes what Confluent's clients send."""
 
-from __future__ import annotations
-
 import base64
 from pathlib import Path
 from typing import Any

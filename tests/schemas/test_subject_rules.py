@@ -1,7 +1,5 @@
 """The registry's permissions, aliases, deletions, modes and limits, over an in-memory store."""
 
-from __future__ import annotations
-
 import json
 from itertools import permutations, product
 from unittest import mock

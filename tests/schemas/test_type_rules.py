@@ -1,7 +1,5 @@
 """Each rule of compatibility in both directions, and each rule of validity at its boundary."""
 
-from __future__ import annotations
-
 import json
 from itertools import product
 

@@ -1,7 +1,5 @@
 """The schema registry of a cluster that 0.2.0 founded, and the conversion of its settings."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.schemas.store import GLOBAL, SchemaStore

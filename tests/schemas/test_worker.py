@@ -1,7 +1,5 @@
 """The loop of the process that parses schemas, with a mock in the place of each system call."""
 
-from __future__ import annotations
-
 import io
 import json
 from contextlib import redirect_stdout

@@ -1,7 +1,5 @@
 """The tests that every kind of log must pass. `test_contract.py` runs them for each."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

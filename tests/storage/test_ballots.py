@@ -1,7 +1,5 @@
 """The ballot journal: a promise that was synced is never forgotten."""
 
-from __future__ import annotations
-
 import random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Checkpoints of long logs: the rows of older segments stand in a list of their own."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.storage import NebulaLog, checkpoint

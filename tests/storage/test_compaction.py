@@ -1,7 +1,5 @@
 """Compaction of a log on its disk: what readers find, what Raft finds, and what every crash leaves."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import json

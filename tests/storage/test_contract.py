@@ -1,7 +1,5 @@
 """Each log passes the one contract."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from nebula.records.entries import StartRecord

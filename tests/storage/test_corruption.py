@@ -1,7 +1,5 @@
 """Reads of damaged segments, and starts with damaged files (durability rules 11 to 13)."""
 
-from __future__ import annotations
-
 import errno
 from itertools import product
 

@@ -1,7 +1,5 @@
 """Power cuts at every operation, and bit rot: nothing synced is lost, and nothing torn is kept."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

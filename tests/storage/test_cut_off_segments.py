@@ -1,7 +1,5 @@
 """The segments that a repair cuts off are kept until the other replicas have sent them again (scenario 7)."""
 
-from __future__ import annotations
-
 import os
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Compaction of a log with transactions: what is left of their records and ends, and what a restart makes of that."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The node's journal under a host of replicas: each of its rules, with power cuts at every operation."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import random

@@ -1,7 +1,5 @@
 """Names of directories: every topic that can be created has one, and it tells which partition it holds."""
 
-from __future__ import annotations
-
 from hypothesis import given
 from hypothesis import strategies as st
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """NebulaLog: append, read, truncate, recover; what crashes leave behind."""
 
-from __future__ import annotations
-
 import random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A log's start that moves in the background: nothing goes before its record is durable, and a cut takes it back."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.model import START, Position

@@ -1,7 +1,5 @@
 """The mark: rot in what was synced is never taken for a torn tail, and a torn tail never for rot."""
 
-from __future__ import annotations
-
 import errno
 import random
 from cProfile import Profile

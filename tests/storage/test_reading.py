@@ -1,7 +1,5 @@
 """The log as Raft and consumers see it, against a list of entries."""
 
-from __future__ import annotations
-
 import random
 from dataclasses import replace
 

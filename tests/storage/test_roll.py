@@ -1,7 +1,5 @@
 """Rolling a segment: what it costs the reactor, what it reserves, and what the background does meanwhile."""
 
-from __future__ import annotations
-
 import errno
 from itertools import pairwise
 

@@ -1,7 +1,5 @@
 """Snapshots beside a log: a cache that is believed only about places the log holds, and of which one is always left."""
 
-from __future__ import annotations
-
 import random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """A damaged log that is surveyed beside the reactor: what opening it finds, and what it reads."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Generator
 

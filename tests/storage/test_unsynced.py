@@ -1,7 +1,5 @@
 """Unsynced data that a start finds: it can be read, but may be only in the page cache."""
 
-from __future__ import annotations
-
 import random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Fixtures of the storage tests: a simulated disk that can stop at any operation, and a log built from a script."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

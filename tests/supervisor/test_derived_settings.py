@@ -1,7 +1,5 @@
 """The settings of a machine's worker nodes."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,8 +1,6 @@
 """The supervisor of workers, with processes and time in the test's hand.
 `tests.supervisor.test_workers` starts real ones."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable
 from types import SimpleNamespace

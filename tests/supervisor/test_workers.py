@@ -1,8 +1,6 @@
 """Machines with workers: started by one command each,
 hit by the death of a worker and by the stop of a whole machine."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """Certificates of an authority that signs by an intermediate one, as those on the Internet do."""
 
-from __future__ import annotations
-
 import datetime
 from collections.abc import Sequence
 from ipaddress import ip_address

@@ -1,7 +1,5 @@
 """The import graph of Nebula's modules: cycles and module sizes."""
 
-from __future__ import annotations
-
 import ast
 from functools import cache
 

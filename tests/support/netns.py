@@ -1,8 +1,6 @@
 """Nodes in network namespaces of their own, joined by a bridge; each one's link can be limited (Debian:
 iproute2; root)."""
 
-from __future__ import annotations
-
 import os
 import socket
 import subprocess

@@ -1,7 +1,5 @@
 """Packages of npm that tests use."""
 
-from __future__ import annotations
-
 import fcntl
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """A temporary PostgreSQL server, which listens only on a Unix socket in its own folder."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """Fixtures of the process tests: a load that records its responses, and a case with three nodes that checks them."""
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Iterable, Mapping

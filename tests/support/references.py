@@ -10,8 +10,6 @@ These are the forms, in docstrings, comments and the manual:
 - "§5.4" alone: the Raft paper. Other papers stand before the sign: "dissertation §4.1".
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Iterator

@@ -5,8 +5,6 @@ A *rule* gets each request. It returns a response, or None to pass the request o
 This module has the usual rules.
 """
 
-from __future__ import annotations
-
 import random
 import re
 import socket

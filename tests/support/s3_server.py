@@ -1,7 +1,5 @@
 """The S3 server of the tests, on loopback: MinIO, or moto where `tests.support.tools` cannot install that."""
 
-from __future__ import annotations
-
 import atexit
 from functools import cache
 

@@ -1,7 +1,5 @@
 """Builds the C extension with AddressSanitizer and UBSan, and runs Python with it."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Fixtures of the client tests: one cluster per module, separate topics, and reading stored data without a client."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import sys

@@ -9,8 +9,6 @@
 Declarations are read from the source, because importing a module of a slower tier can need more packages.
 """
 
-from __future__ import annotations
-
 import ast
 import re
 from collections.abc import Callable, Iterable, Iterator

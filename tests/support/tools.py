@@ -3,8 +3,6 @@
 Under plain `trial`, a test without its program is skipped, and says how to install it.
 """
 
-from __future__ import annotations
-
 import ctypes
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """Counts work, so that tests can tell how a cost grows without a clock."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The code offers exactly the public API that `docs/public-api.md` declares."""
 
-from __future__ import annotations
-
 import inspect
 import pickle
 import re
@@ -46,6 +44,13 @@ class SurfaceTests(SynchronousTestCase):
             after = offered()
         self.assertEqual(format_surface(after - before), "python nebula.client.NebulaClient.flush: seconds\n")
         self.assertEqual(format_surface(before - after), "python nebula.client.NebulaClient.flush: timeout\n")
+
+    def test_signatures_can_be_read(self) -> None:
+        """If this failed, `help` and `mock.create_autospec` would raise NameError for a public function."""
+        for export in exports():
+            for value in (export.value, *(vars(export.value).values() if inspect.isclass(export.value) else ())):
+                if inspect.isfunction(value) and not value.__name__.startswith("_"):
+                    inspect.signature(value)
 
     def test_declared_names_exist(self) -> None:
         """If this failed, the page would promise a name that cannot be imported."""

@@ -1,7 +1,5 @@
 """Style checks: sizes, docstrings, leftovers, paths of one machine, and broken references."""
 
-from __future__ import annotations
-
 import ast
 import gc
 import re

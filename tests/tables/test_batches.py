@@ -1,8 +1,6 @@
 """Record batches as columns, with the kernel in C and without it; their types;
 and the forms in which they are written."""
 
-from __future__ import annotations
-
 import io
 import json
 import random

@@ -1,7 +1,5 @@
 """The type that a column gets from values or from a schema, and which values it refuses."""
 
-from __future__ import annotations
-
 import io
 from datetime import UTC, date, datetime
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Values keep their digits in tables, whichever way they are read and written."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

@@ -1,7 +1,5 @@
 """An option restores each table format of 0.2.0 and 0.3.0 that has changed, and a notice names that option."""
 
-from __future__ import annotations
-
 import json
 from decimal import Decimal
 from urllib.request import Request, urlopen

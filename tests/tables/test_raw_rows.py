@@ -1,7 +1,5 @@
 """The records of a fetch response that become rows, with and without the C extension."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 import pyarrow as pa

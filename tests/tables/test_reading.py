@@ -1,7 +1,5 @@
 """`NebulaClient.table` and `nebula sql` at a real broker, with pandas, polars and DuckDB."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import io

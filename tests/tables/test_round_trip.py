@@ -1,7 +1,5 @@
 """Seeded records are written through every input and read through every output. librdkafka is the reference."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import csv

@@ -1,7 +1,5 @@
 """`nebula sql`: which tables a query reads, and the names and values in its result."""
 
-from __future__ import annotations
-
 import contextlib
 import io
 import json

@@ -1,7 +1,5 @@
 """The directories that a killed test run leaves behind."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

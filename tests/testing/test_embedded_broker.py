@@ -1,7 +1,5 @@
 """`Broker` and the pytest fixture, as tests of other programs use them."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

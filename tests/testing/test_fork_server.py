@@ -1,7 +1,5 @@
 """Forked nodes, as their owner sees them."""
 
-from __future__ import annotations
-
 import json
 import os
 from subprocess import TimeoutExpired

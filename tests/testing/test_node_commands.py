@@ -1,7 +1,5 @@
 """Clusters of real processes: nodes that `twistd` starts, and nodes whose owner ends."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The ports that test clusters get."""
 
-from __future__ import annotations
-
 import socket
 
 from twisted.trial.unittest import SynchronousTestCase

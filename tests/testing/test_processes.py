@@ -1,7 +1,5 @@
 """Clusters of real processes, which applications use too: forked nodes, and nodes that `twistd` starts."""
 
-from __future__ import annotations
-
 import signal
 import socket
 import subprocess

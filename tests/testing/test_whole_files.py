@@ -1,7 +1,5 @@
 """Simulated files behave like Linux's for the calls that nodes make, and lose unsynced data in a power cut."""
 
-from __future__ import annotations
-
 import errno
 import os
 import random

@@ -1,8 +1,6 @@
 """Random bodies of any message at any version.
 They are made from the schemas, so a new message is tested without more work."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterator
 from typing import Any

@@ -1,7 +1,5 @@
 """Run as a process of its own by `test_memory`: frames made to cost memory, decoded under a limit of address space."""
 
-from __future__ import annotations
-
 import random
 import resource
 import struct

@@ -3,8 +3,6 @@
 `tests.system.interop.test_message_definitions` compares them with the definitions in Kafka's jar.
 """
 
-from __future__ import annotations
-
 from kafka.protocol.broker_version_data import BROKER_API_VERSIONS
 
 KAFKA_4_3: dict[int, tuple[int, int]] = BROKER_API_VERSIONS[4, 3]

@@ -1,7 +1,5 @@
 """The cost of decoding untrusted input, and the input that is refused."""
 
-from __future__ import annotations
-
 import struct
 from typing import Any
 

@@ -1,7 +1,5 @@
 """docs/protocol.md says which calls are answered, at which versions."""
 
-from __future__ import annotations
-
 import re
 
 from twisted.trial.unittest import SynchronousTestCase

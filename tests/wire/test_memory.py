@@ -1,7 +1,5 @@
 """One request takes bounded memory, whatever its bytes (scenarios 74, 75)."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Requests in their frames: round trips, and one kind of error whatever the bytes."""
 
-from __future__ import annotations
-
 import random
 import struct
 import tracemalloc

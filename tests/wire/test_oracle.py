@@ -5,8 +5,6 @@ bytes back as what we wrote. Neither has the versions that Kafka 4.4 added:
 `tests.system.interop.test_message_definitions` covers those.
 """
 
-from __future__ import annotations
-
 import io
 import random
 from typing import Any

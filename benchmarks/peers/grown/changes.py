@@ -1,7 +1,5 @@
 """An administrator who changes the cluster once a second. No change concerns the bystander or the crowd."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from itertools import count

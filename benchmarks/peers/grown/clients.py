@@ -4,8 +4,6 @@ A process reads its plan as JSON, and stops at the end of its input. The crowd p
 second. The bystander prints a `Timing` for each record at its end. Times are microseconds since 1970.
 """
 
-from __future__ import annotations
-
 import json
 import subprocess
 from collections.abc import Mapping

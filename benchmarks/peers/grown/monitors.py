@@ -1,7 +1,5 @@
 """Observes a run: the CPU time and memory of its processes, and the backlogs in the nodes' metrics."""
 
-from __future__ import annotations
-
 import re
 import time
 from collections.abc import Callable, Iterator

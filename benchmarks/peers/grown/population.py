@@ -1,7 +1,5 @@
 """The topics and clients of a grown cluster."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

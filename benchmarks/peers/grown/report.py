@@ -1,7 +1,5 @@
 """The figures of a run, and their tables."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence

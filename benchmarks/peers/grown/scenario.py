@@ -1,7 +1,5 @@
 """One run: a bystander is measured alone, and then while its cluster grows and is changed."""
 
-from __future__ import annotations
-
 import sys
 import time
 from collections.abc import Iterator, Mapping

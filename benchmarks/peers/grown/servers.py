@@ -1,7 +1,5 @@
 """The systems that `benchmarks/grown.py` measures. All require TLS and SCRAM of their clients, and check ACLs."""
 
-from __future__ import annotations
-
 import resource
 import secrets
 import ssl

@@ -1,7 +1,5 @@
 """Background work at one node: whether compaction and lag keep up, and whether a removal delays a new topic."""
 
-from __future__ import annotations
-
 import os
 import re
 import time

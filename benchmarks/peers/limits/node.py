@@ -1,7 +1,5 @@
 """A node with the default limits, whose CPU time, memory and longest turn are measured in steps."""
 
-from __future__ import annotations
-
 import json
 import ssl
 import time

@@ -1,7 +1,5 @@
 """Runs each trial at a tenth of its size and at its size, and compares the costs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from contextlib import ExitStack
 from math import ceil

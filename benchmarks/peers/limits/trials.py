@@ -1,7 +1,5 @@
 """The largest counts of docs/limits.md. Each trial reaches its count, uses it, and exceeds it if that is the limit."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """The systems that `benchmarks/traffic.py` measures: three nodes, or one, with one topic."""
 
-from __future__ import annotations
-
 import os
 import socket
 from pathlib import Path

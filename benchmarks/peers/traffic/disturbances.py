@@ -1,7 +1,5 @@
 """Ordinary work that Nebula's nodes are given during a measurement."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor

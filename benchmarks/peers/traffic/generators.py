@@ -6,8 +6,6 @@ It prints `begin` and `end` around the measurement, and then one JSON object. La
 was due, so a stall is not hidden. Of more than two million records, franz-go measures a sample.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 import subprocess

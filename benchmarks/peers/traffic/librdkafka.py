@@ -1,7 +1,5 @@
 """The traffic generator with librdkafka, through confluent-kafka. `generators` describes its input and output."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -1,7 +1,5 @@
 """Draws latency over time, with one panel for each load and one line for each system."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The loads of `benchmarks/traffic.py`: plain traffic, and the shapes that applications give it."""
 
-from __future__ import annotations
-
 from argparse import ArgumentTypeError
 from collections.abc import Mapping
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Runs `CopyRecords.java`, a Kafka Streams application with exactly-once and the default commit interval."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager

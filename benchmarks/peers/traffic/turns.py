@@ -7,8 +7,6 @@ As a program, this module runs a node's command, and writes the long turns to a 
 Sampling their stacks slows the node, so that its latency means little. With `--no-stacks` first, turns are only timed.
 """
 
-from __future__ import annotations
-
 import gc
 import json
 import os

@@ -1,7 +1,5 @@
 """The console's actions that add and remove ACLs."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ A preview returns a *plan*. An action that gets one is first previewed again, wi
 only if that shows the same.
 """
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import partial

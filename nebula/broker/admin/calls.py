@@ -1,7 +1,5 @@
 """The calls between nodes that the console makes, beside those of monitoring."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Literal, NamedTuple, TypedDict
 

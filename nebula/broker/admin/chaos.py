@@ -4,8 +4,6 @@ The process that started the nodes kills and freezes them, on requests to its Un
 The nodes simulate all other faults themselves (`injected_faults.py`).
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

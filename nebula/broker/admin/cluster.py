@@ -1,7 +1,5 @@
 """The handlers of /api/cluster and /api/nodes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from itertools import chain
 from operator import attrgetter

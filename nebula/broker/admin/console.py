@@ -4,8 +4,6 @@ It keeps a snapshot of the cluster up to date while there are requests (`health/
 Responses are built from memory, and long ones in slices.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from functools import partial

@@ -1,8 +1,6 @@
 """Authentication and authorization of console users.
 If clients must authenticate, so must console users, and the same ACLs apply."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

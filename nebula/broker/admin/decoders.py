@@ -5,8 +5,6 @@ A package adds another format by an entry point in the group ``nebula.decoders``
 the order of their names.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence

@@ -6,8 +6,6 @@ event, `s` what the node leads at that moment. The files are never synced, becau
 failure are not worth a sync. Lines have no checksum, and one without the expected form is skipped.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable, Generator, Iterable, Mapping

@@ -1,7 +1,5 @@
 """The handler of /api/failures, and the dead letters and waiting retries in the responses of /api/groups."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial

@@ -1,7 +1,5 @@
 """The console's action that resets a group's offsets."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Mapping
 from functools import partial

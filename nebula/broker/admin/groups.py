@@ -1,7 +1,5 @@
 """The handlers of /api/groups. Each consumer group is reported by its coordinator."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from functools import partial
 

@@ -4,8 +4,6 @@ The core's connections are no sockets: each hands its requests to the `KafkaRela
 of a user. In the metadata that they get, a node's address is its name and its ID.
 """
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Awaitable, Callable, Coroutine

@@ -4,8 +4,6 @@ A file that all nodes of such a cluster read lists each fault, its node, and its
 the node that received it has stopped. The machine is not touched: the node only simulates the fault.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import time

@@ -1,7 +1,5 @@
 """The reads for which the console asks a coordinator or a partition's leader, and their retries."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 

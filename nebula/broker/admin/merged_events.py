@@ -4,8 +4,6 @@ Each node numbers its own events. A position in the list is the last number of e
 browser that loses its node continues at another one. Events of different nodes are ordered by their timestamps.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from operator import itemgetter

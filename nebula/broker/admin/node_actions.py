@@ -1,7 +1,5 @@
 """The console's actions that drain and remove a node."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from operator import attrgetter
 

@@ -1,7 +1,5 @@
 """Plans the drain and the removal of a node, for the console and the CLI. It needs no reactor."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 

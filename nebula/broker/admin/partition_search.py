@@ -1,7 +1,5 @@
 """Searches a part of a partition, on a node that has a replica and off the reactor's thread."""
 
-from __future__ import annotations
-
 import json
 import re
 import time

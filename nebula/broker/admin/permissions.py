@@ -1,8 +1,6 @@
 """The handlers of /api/rights, /api/users and /api/may:
 permissions, the ACLs that grant them, and ACLs that were never used."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Awaitable, Callable, Iterable
 

@@ -4,8 +4,6 @@ A planner changes nothing, and raises the error with which the change would be r
 show, and `apply` makes exactly that change: to those offsets, or to the topic with that ID.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import partial

@@ -1,8 +1,6 @@
 """The state of a share group's jobs.
 Each partition's leader counts them, and the console's node adds the counts to the group's page."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress

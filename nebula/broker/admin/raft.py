@@ -1,7 +1,5 @@
 """The handlers of /api/raft and /api/map: each partition, and each replica's report on itself."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import cast
 

@@ -1,7 +1,5 @@
 """The console's actions that write records: publishing one, cancelling a schedule, and resending dead letters."""
 
-from __future__ import annotations
-
 import json
 import shlex
 from base64 import b64decode, b64encode

@@ -3,8 +3,6 @@
 A request carries its user's principal and address, so it meets the same ACLs, quotas and audit log as a client's.
 """
 
-from __future__ import annotations
-
 from base64 import b64decode, b64encode
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any

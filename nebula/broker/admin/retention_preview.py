@@ -1,7 +1,5 @@
 """Finds out what a retention check would delete of a topic if it had other configs. Nothing is changed."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable
 from urllib.parse import parse_qsl
 

@@ -1,7 +1,5 @@
 """The handlers of /api/schedules."""
 
-from __future__ import annotations
-
 from nebula.broker.admin.responses.schedules import SchedulesResponse, TopicSchedulesResponse
 from nebula.broker.admin.source import Query
 from nebula.broker.admin.tables import query_text, table

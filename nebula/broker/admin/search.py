@@ -4,8 +4,6 @@ Partitions are scanned piece by piece, always continuing with the one that is fu
 once no partition can have an earlier one in the search order.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections.abc import AsyncIterator, Awaitable, Callable

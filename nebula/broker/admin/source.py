@@ -1,7 +1,5 @@
 """The types of requests and responses that the HTTP server shares with its handlers."""
 
-from __future__ import annotations
-
 import json
 import math
 import zlib

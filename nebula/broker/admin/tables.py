@@ -1,8 +1,6 @@
 """Tables and parameters: searching, sorting and paging of lists, differences between two responses,
 and the parameters of actions."""
 
-from __future__ import annotations
-
 import difflib
 import json
 import math

@@ -3,8 +3,6 @@
 Each leader reports its tiered partitions on request, so nothing is gathered while the page is unused.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 

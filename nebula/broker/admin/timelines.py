@@ -1,7 +1,5 @@
 """The steps of a failover or a rebalance, in order, from the events of all nodes."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from math import inf

@@ -1,7 +1,5 @@
 """The handler of /api/topics."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import get_args
 

@@ -1,7 +1,5 @@
 """The console's action that aborts a transaction."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Callable
 

@@ -1,8 +1,6 @@
 """The handler of /api/transactions.
 Coordinators report the open transactions, and leaders the partitions that these block."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from heapq import nlargest
 

@@ -1,7 +1,5 @@
 """Runs the Python client's core inside the node, as a console user. So an action exists once, whoever asks for it."""
 
-from __future__ import annotations
-
 import itertools
 from collections.abc import Callable, Coroutine
 from typing import Any

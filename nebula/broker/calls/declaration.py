@@ -1,7 +1,5 @@
 """The declaration of a call between nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import cached_property

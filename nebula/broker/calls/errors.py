@@ -1,7 +1,5 @@
 """The errors of calls between nodes, and the form in which a handler's refusal reaches its caller."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from typing import Any

@@ -4,8 +4,6 @@ A returning peer may send thousands of rows, so rows of plain values have a shor
 not validated: releases add members, and their readers allow for that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import Enum
 from types import NoneType, UnionType

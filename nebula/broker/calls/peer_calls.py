@@ -1,7 +1,5 @@
 """One node's end of the calls between nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Protocol
 

@@ -1,7 +1,5 @@
 """Repeats what a node asks of a partition's leader, a coordinator or the controller, while that role moves."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 

@@ -1,7 +1,5 @@
 """The calls that wrap other calls, and the liveness probe."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from nebula.broker.calls.declaration import READ_ONLY, ReceiverChecks, peer_call

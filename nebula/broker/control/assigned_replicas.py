@@ -6,8 +6,6 @@ records that no one will ever see. So a node creates no replica until it has cau
 files exist, whatever the commands say.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """The calls between nodes that concern the controller and the membership."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from nebula.broker.calls.declaration import CALL_NUMBER, LEADER_TERM, READ_ONLY, ReceiverChecks, peer_call

@@ -4,8 +4,6 @@ The controller's state machine reports a refused command with an error kind and 
 `result_or_raise` turns these into an exception.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from nebula.cluster.configs import BadConfig

@@ -10,8 +10,6 @@ joins one that names it as a member. On loopback it founds at once, and `network
 cluster then claims it. A node with a secret keeps listening, unless `securing.why_not_to_found` lets it found.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Mapping
 from enum import Enum

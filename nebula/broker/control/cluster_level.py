@@ -4,8 +4,6 @@ Only connected nodes are known. An unreachable node could run any release, so no
 The exception is a cluster below `OLDEST`, which is raised to it without an operator (see `nebula.old_formats`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from typing import TypedDict
 

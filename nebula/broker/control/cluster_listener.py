@@ -1,7 +1,5 @@
 """Notifications to a node's other components about the cluster's topics and users."""
 
-from __future__ import annotations
-
 
 class ClusterListener:
     """Each method does nothing unless it is overridden. `ClusterView.listen` registers a listener."""

@@ -10,8 +10,6 @@ before its leader's start is sent that record. What a crash leaves is either the
 log, or the new one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import islice

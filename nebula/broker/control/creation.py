@@ -4,8 +4,6 @@ A plan is based on this node's view and decided by the controller's log. If two 
 one is refused.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Mapping, Sequence
 from typing import Any

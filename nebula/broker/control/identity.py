@@ -4,8 +4,6 @@
 cluster.
 """
 
-from __future__ import annotations
-
 import json
 import random
 import re

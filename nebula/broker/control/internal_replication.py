@@ -4,8 +4,6 @@ A cluster that began with one node has created them with one replica. Users know
 replicate them. They do not know these, although the loss of one takes the offsets of every group with it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from itertools import islice
 from typing import Any

@@ -1,7 +1,5 @@
 """The time of the last complete backup, which `nebula backup create` reports, so that its age can be monitored."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TypedDict
 

@@ -1,7 +1,5 @@
 """Tells the other nodes which groups this node leads."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from functools import partial
 

@@ -3,8 +3,6 @@
 `nebula.broker.network` implements them as `peers.Peers` and `listeners.Listeners`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Protocol
 

@@ -1,7 +1,5 @@
 """Recovery of partitions with two replicas, one of whose disks is lost."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from twisted.internet.defer import gatherResults

@@ -1,7 +1,5 @@
 """Detects that the controller has lost its quorum permanently."""
 
-from __future__ import annotations
-
 from nebula.broker.control.view import ClusterView
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.replica_manager import Replicas

@@ -1,8 +1,6 @@
 """Maintenance: the operator's orders that drain a node, put it back,
 and recreate a partition whose replicas are all lost."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

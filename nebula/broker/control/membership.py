@@ -7,8 +7,6 @@
    alone whose partners are lost (`LoneReplicas`), and deletes those that have left (`ReplicaRemoval`).
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial

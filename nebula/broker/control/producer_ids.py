@@ -1,7 +1,5 @@
 """Allocates producer IDs from a block that the controller's log has reserved for this node."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """This node's registration with the controller."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from attrs import define

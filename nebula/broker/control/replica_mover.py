@@ -6,8 +6,6 @@ are present. A leader that is to be removed transfers leadership first. Once the
 controller is notified, and only then do the removed nodes delete their files.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Set
 
 from attrs import define

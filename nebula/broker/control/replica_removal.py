@@ -1,7 +1,5 @@
 """Removal of the replicas that have left this node."""
 
-from __future__ import annotations
-
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.calls import find_departed_replicas
 from nebula.broker.control.controller import Controller

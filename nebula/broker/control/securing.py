@@ -8,8 +8,6 @@ An empty directory may be a replaced disk, a missing volume or another working d
 cluster alone only in a directory that `nebula init` has prepared.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

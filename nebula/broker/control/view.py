@@ -4,8 +4,6 @@ Topics and nodes come from the controller's applied state; leaders of local grou
 elsewhere from hints that their nodes send when leadership changes. A hint that is stale costs a redirect, never data.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Iterable
 from functools import partial

@@ -1,7 +1,5 @@
 """The calls between nodes that concern transactions, share states and the positions of groups."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NotRequired, TypedDict
 

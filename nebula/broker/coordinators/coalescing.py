@@ -1,7 +1,5 @@
 """Coalescer: merges concurrent requests with the same key into one operation."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 
 from twisted.internet.defer import Deferred

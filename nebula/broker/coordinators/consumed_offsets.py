@@ -10,8 +10,6 @@ A node may become a partition's leader while the responses are in flight. It did
 result for it is unknown.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable
 
 from twisted.internet.defer import DeferredList

@@ -5,8 +5,6 @@
 Deferred (`deferred_reply`).
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence

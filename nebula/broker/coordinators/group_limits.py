@@ -1,7 +1,5 @@
 """The limits and default configs of each type of group, from the node's settings."""
 
-from __future__ import annotations
-
 from nebula.broker.settings import NodeSettings
 from nebula.cluster.groups import (
     GroupSettings,

@@ -1,7 +1,5 @@
 """The interface through which the group APIs reach a queue's retries. `nebula.broker.retries` implements it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 

@@ -7,8 +7,6 @@ An unused offset stays while its topic has records, unless somebody has set `off
 such offsets is idle (`nebula.cluster.groups.idle`), and no sweep visits it until one of its topics is empty.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Container, Generator, Iterable, Iterator, Mapping, Sequence
 from itertools import islice

@@ -1,7 +1,5 @@
 """GroupTopics: the cluster's topics and configs, as the groups with server-side assignment see them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any

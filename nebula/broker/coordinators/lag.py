@@ -14,8 +14,6 @@ A consumer group's worker commits which later records are finished, and which wa
 settled and delayed jobs. A group is stalled while it has members, and its first record that is due stays the same.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress

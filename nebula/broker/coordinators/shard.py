@@ -5,8 +5,6 @@ machine of groups, transactions or share states interprets its records. The cloc
 same code.
 """
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence

@@ -1,7 +1,5 @@
 """A group coordinator's requests to initialize and delete share states, which are sent in order for each group."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Sequence
 

@@ -15,8 +15,6 @@ be executed (call rule 2). A reset is outdated once a later one of the group has
   an earlier owner.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress

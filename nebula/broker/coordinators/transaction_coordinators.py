@@ -1,7 +1,5 @@
 """The transactional IDs that this node coordinates; the entry point of the transaction APIs."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Iterator
 from contextlib import suppress
 from functools import partial

@@ -8,8 +8,6 @@ Three numbers prevent that (call rule 2). A copy is late because its retry was w
 - or by a later leader. The copy names the term of the leader that it was sent to, and is refused in any other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from functools import lru_cache, partial
 from itertools import compress

@@ -1,8 +1,6 @@
 """TransactionShard: the transactional IDs in one partition of ``__transaction_state``,
 and how their changes are logged."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from dataclasses import replace

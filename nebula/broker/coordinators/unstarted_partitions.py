@@ -4,8 +4,6 @@ They are usually partitions that were added while the group was stopped. Lag and
 unconsumed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from nebula.broker.control.view import ClusterView

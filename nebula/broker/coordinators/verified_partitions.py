@@ -10,8 +10,6 @@ valid only while no marker can have been written since its request was sent: it 
 the producer, and when any partition changes its leader, because another leader may have written one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Iterable
 
 from nebula.broker.replicas.replica import Replica, ReplicaListener

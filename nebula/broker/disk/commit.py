@@ -16,8 +16,6 @@ this object, so that a slow disk never stops the reactor. Most rounds have one f
 (`storage/journal.py`).
 """
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence

@@ -1,8 +1,6 @@
 """DataDirectory: the directory that a node keeps everything in, locked for this process,
 and the threads that work on it."""
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Iterator

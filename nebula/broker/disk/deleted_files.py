@@ -5,8 +5,6 @@ later. That call takes longer the larger the file is, and waits for its write-ba
 open until their checkpoint, so under retention it is often a `close`.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress

@@ -14,8 +14,6 @@ Five thousand partitions on three nodes are five thousand active segments on eac
    the reserve up again.
 """
 
-from __future__ import annotations
-
 import os
 from collections import OrderedDict
 from typing import Protocol

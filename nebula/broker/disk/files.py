@@ -4,8 +4,6 @@ Rules: an OSError passes unchanged, for only the caller knows what it ends; noth
 (durability rule 3); a file that is replaced is, after any crash, wholly the old one or wholly the new one.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 from collections.abc import Callable, Iterable, Iterator, Sequence

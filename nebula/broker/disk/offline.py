@@ -4,8 +4,6 @@ After a power failure, acknowledged batches may be only in the node's journal.
 They are read from there, as if it had been replayed.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from bisect import bisect_left

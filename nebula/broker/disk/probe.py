@@ -1,7 +1,5 @@
 """DiskProbe: a small write and sync every few seconds, so that a hung or failed disk is noticed on an idle node too."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from nebula.broker.disk.slow_syncs import SlowSyncs

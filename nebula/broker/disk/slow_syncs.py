@@ -1,7 +1,5 @@
 """SlowSyncs: finds a disk whose syncs all return, but too late to be of use."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 SLOW_SYNC_S = 0.5

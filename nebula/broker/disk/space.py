@@ -6,8 +6,6 @@ Entries that Raft had already accepted stay in memory: a leader accepts nothing 
 its window (scenario 10).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Protocol

@@ -4,8 +4,6 @@ Its calls have the names of Python's own. A node runs on the `SYSTEM` of its pro
 on which the same node runs in simulated time: its files forget what was not synced, and its descriptors run out.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import fcntl

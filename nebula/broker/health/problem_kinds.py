@@ -1,7 +1,5 @@
 """The kinds of health problems. The verdict, `nebula doctor`, the alerts and the manual are derived from this table."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import StrEnum
 from typing import Literal

@@ -1,7 +1,5 @@
 """Health problems: what needs an operator's attention."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, TypedDict
 
 from nebula.broker.health.problem_kinds import PROBLEM_DEFINITIONS, ProblemKind

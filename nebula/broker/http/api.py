@@ -1,8 +1,6 @@
 """/api: the console's data as JSON, once or as a stream.
 `console.responses` describes the paths; a `ConsoleSource` serves them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from typing import IO, Any, Protocol, cast

@@ -5,8 +5,6 @@ longest. If there is neither, it is admitted into a reserve. So a burst of clien
 read, and health probes are answered even when all other requests get 503.
 """
 
-from __future__ import annotations
-
 from functools import cached_property
 from typing import Any, cast
 

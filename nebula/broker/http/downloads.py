@@ -1,7 +1,5 @@
 """Encodes the results of a search: as lines for the console, and as JSON or CSV files for download."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

@@ -5,8 +5,6 @@ browser sends the last ID that it saw, and gets the later events. `?kind=raft` a
 them.
 """
 
-from __future__ import annotations
-
 import json
 from collections import deque
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 Twisted writes a large body to a temporary file. It stays there until the node has the memory to process it.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from os import SEEK_END

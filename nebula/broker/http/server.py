@@ -1,7 +1,5 @@
 """HttpServer: a node's HTTP port, with its limits, its access checks and its routes."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from functools import cache

@@ -6,8 +6,6 @@ checked before the handler sees the request. The handler itself checks those tha
 topics of a pattern.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Sequence
 from dataclasses import replace

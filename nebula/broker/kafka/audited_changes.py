@@ -1,8 +1,6 @@
 """Extracts the outcome of each change from a request and its response, for the audit log.
 Only names are logged, never values."""
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """The calls between nodes that Kafka's APIs and the schema topic need."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from nebula.broker.calls.declaration import CALL_NUMBER, LEADER_TERM, READ_ONLY, peer_call

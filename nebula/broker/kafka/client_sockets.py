@@ -5,8 +5,6 @@ path accepts batches only for topics that the client was *granted*, under the cl
 then. Any other request detaches the connection, and Python handles it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass

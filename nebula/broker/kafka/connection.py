@@ -1,7 +1,5 @@
 """The identity of a request's client, and the interface of its connection (implemented in `server.py`)."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager

@@ -5,8 +5,6 @@ most half of the connections. At the limit, a new connection evicts one that has
 the address with the most connections. This spares a new client whose first request is still unread.
 """
 
-from __future__ import annotations
-
 import socket
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator

@@ -5,8 +5,6 @@ applies to it, and this node leads all of its partitions. A change of any of the
 (`revocations.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 
 from nebula.broker.control.view import ClusterView

@@ -15,8 +15,6 @@ Rules:
    `Session` of id 0, which takes over the quiet partitions of the connection's previous request.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Hashable, Iterable, Iterator
 

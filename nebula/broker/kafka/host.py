@@ -3,8 +3,6 @@
 `ServiceHost` only assembles the components. Each receives its own dependencies, never the host.
 """
 
-from __future__ import annotations
-
 import random
 import time
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ A client that gets no hint must ask for metadata, which franz-go does only every
 being handed over there is no leader to name, so the response waits for the election.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass

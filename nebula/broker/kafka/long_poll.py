@@ -7,8 +7,6 @@ An attempt may span several reactor turns. Only one runs at a time, and another 
 meanwhile.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any, Protocol
 

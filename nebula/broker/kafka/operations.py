@@ -1,8 +1,6 @@
 """Authorizes, executes and audits the reports and orders that the node's services declare
 (`broker/lifecycle/operations.py`)."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from inspect import isawaitable
 from typing import Any

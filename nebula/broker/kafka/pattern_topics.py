@@ -4,8 +4,6 @@ Expressions come from clients, and Python's `re` can take exponential time. RE2 
 still be many topics, so matching is spread over several reactor turns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import islice
 from weakref import WeakKeyDictionary

@@ -1,8 +1,6 @@
 """Publishing in process: `NebulaNode.publish` finds or creates the topic, picks a partition,
 and waits for the commit."""
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Callable, Sequence
 from functools import partial

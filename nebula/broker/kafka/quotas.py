@@ -10,8 +10,6 @@ Rules:
 4. If the cluster has no quotas, a request costs one comparison.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from time import perf_counter

@@ -1,8 +1,6 @@
 """Generates the manual's tables of APIs, versions and required ACLs:
 ``python -m nebula.broker.kafka.reference docs``."""
 
-from __future__ import annotations
-
 import re
 import sys
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The only mapping from exceptions to Kafka error codes."""
 
-from __future__ import annotations
-
 from typing import TypedDict
 
 from twisted.logger import Logger

@@ -11,8 +11,6 @@ Rules:
    `Authorizer.may` themselves, and the table lists their ACL as `CheckedByCall`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any

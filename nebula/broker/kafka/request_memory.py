@@ -7,8 +7,6 @@
 3. While any connection waits, one that holds memory and has made no progress for `STUCK_S` is closed.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple, Protocol
 
 from nebula.broker.process.clock import Clock, Timer

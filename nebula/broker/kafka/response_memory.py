@@ -7,8 +7,6 @@
 4. While fetches wait, a client that holds memory and reads nothing for `STUCK_S` is disconnected.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Protocol
 

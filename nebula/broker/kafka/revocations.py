@@ -5,8 +5,6 @@ in the cluster's state affects it. A client that might be concerned returns to P
 answer may be yes needlessly: an ACL's host is not compared, and neither is the precedence of quotas.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 from typing import NamedTuple
 

@@ -8,8 +8,6 @@ immediately, so encoding does not stall the reactor and the rows are never all i
 rows with each other or are atomic (an offset commit, a fetch) are not sliced here; they yield by themselves.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Sequence
 from itertools import islice

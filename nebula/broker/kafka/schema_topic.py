@@ -4,8 +4,6 @@ Each node fetches new records from the topic's leader: once a second, when the l
 response that must not be stale. So it needs no replica of its own.
 """
 
-from __future__ import annotations
-
 import base64
 import math
 from collections.abc import Sequence

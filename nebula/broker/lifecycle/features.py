@@ -4,8 +4,6 @@ Each function creates the child service of its name, and passes it only the part
 To add a feature, write such a function, and list it in `FEATURES`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, Protocol, cast

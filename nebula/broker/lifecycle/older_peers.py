@@ -6,8 +6,6 @@ release. It asks its `--peers`, and the nodes that its copy of the controller's 
 counts as stopped.
 """
 
-from __future__ import annotations
-
 import json
 import socket
 import struct

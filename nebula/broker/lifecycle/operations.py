@@ -8,8 +8,6 @@ operations never change.
 An operation neither authorizes nor audits itself: `broker/kafka/operations.py` does both from its declaration.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from enum import Enum

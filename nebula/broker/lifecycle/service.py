@@ -1,7 +1,5 @@
 """NodeService: a child of a node. It has Twisted's life cycle, and the hooks that a node needs beyond it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Iterable
 from typing import Any
 

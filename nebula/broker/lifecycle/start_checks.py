@@ -5,8 +5,6 @@ directory, the audit log and the ports are not checked. `tests.cli.test_config_c
 start for every setting that names a file.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from functools import partial

@@ -4,8 +4,6 @@ Each cluster keeps its own `admin`, and the users that were created there. A mir
 Kafka exports no users, and before 2.6 no quotas.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial

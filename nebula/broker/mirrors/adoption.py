@@ -1,7 +1,5 @@
 """Decides whether a mirror may continue a partition of an ordinary topic, as after a restore or in a switch back."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from functools import partial
 

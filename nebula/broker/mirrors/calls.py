@@ -1,7 +1,5 @@
 """The calls between nodes that mirrors make."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -6,8 +6,6 @@ compaction is switched off, the two clusters may have compacted different record
 loss, which is an obstacle until a comparison of all records finds them equal.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import partial
 

@@ -1,8 +1,6 @@
 """The result of comparing a mirror with its source: what was compared, what differs,
 and what the operator has accepted."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Hashable, Iterable, Mapping
 from dataclasses import dataclass, field
 from itertools import zip_longest

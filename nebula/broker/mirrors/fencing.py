@@ -3,8 +3,6 @@
 A fenced topic rejects producers and scheduled deliveries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The Fetch requests to one of the source's brokers: their session (KIP-227), their order (KIP-74), and their size."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from itertools import groupby
 from typing import Any, NamedTuple

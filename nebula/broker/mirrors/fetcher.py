@@ -5,8 +5,6 @@ A loop fetches committed records, appends them, waits for their commit, and fetc
 So it holds one response at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass

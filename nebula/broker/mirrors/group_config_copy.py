@@ -3,8 +3,6 @@
 Values that were set here stay. The cluster's defaults for share groups are not copied, but `verify` compares them.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial

@@ -1,7 +1,5 @@
 """Reads the offsets of the source's groups, and sends them to their coordinators here, which apply and compare them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Hashable, Iterable, Iterator, Mapping
 from functools import partial

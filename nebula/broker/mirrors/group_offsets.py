@@ -11,8 +11,6 @@ Each offset of a mirrored topic stores who wrote it, and the source's offset at 
 4. No offset changes while members here read its topic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Sequence
 from typing import Any, Literal, NamedTuple
 

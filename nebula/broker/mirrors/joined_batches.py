@@ -4,8 +4,6 @@ They stay separate batches in the log.
 One at a time, each batch takes about 25 microseconds, whatever its size.
 """
 
-from __future__ import annotations
-
 import struct
 
 from crc32c import crc32c

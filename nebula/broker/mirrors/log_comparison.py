@@ -1,7 +1,5 @@
 """Compares the starts, ends and leader epochs of a mirror's partitions with the source's."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable, Mapping
 from typing import NamedTuple
 

@@ -16,8 +16,6 @@ Lost records can be detected only while the source has the mirror's last offset.
 that offset, the mirror's log start follows. Records in the message formats v0 and v1 are converted to v2.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

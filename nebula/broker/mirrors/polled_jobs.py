@@ -1,7 +1,5 @@
 """Jobs that outlast a request. Their callers poll them, and a job that nobody polls any more is cancelled."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Hashable
 from contextlib import suppress
 from dataclasses import dataclass, field

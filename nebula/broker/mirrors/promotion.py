@@ -8,8 +8,6 @@ corrects it, and replaces the config by the result. A new leader begins again, a
 - The registry skips the IDs that the source may have given out.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import AsyncIterator, Sequence
 from functools import partial

@@ -7,8 +7,6 @@ A position is the start offset, and the state of the later records: finished, de
 3. A record whose dead letter the source has yet to write is available here, so that the letter is not lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 

@@ -3,8 +3,6 @@
 `nebula.cluster.equality` defines the result. This module reads the logs for it, while both clusters keep running.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 

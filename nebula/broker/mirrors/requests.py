@@ -1,7 +1,5 @@
 """The requests of `nebula mirror`, which are JSON objects."""
 
-from __future__ import annotations
-
 import json
 from typing import NamedTuple
 

@@ -5,8 +5,6 @@ below the end offsets that the source's retry topic and schedule topic have afte
 without the source can therefore repeat a job, but cannot lose one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import NamedTuple

@@ -1,8 +1,6 @@
 """One node's mirrors: starts and stops their loops, executes operators' commands, and reports status,
 metrics and health problems."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from collections import Counter

@@ -4,8 +4,6 @@ A result that can stop a partition is requested with the leader's epoch,
 so that a broker refuses the request unless it leads in that epoch.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any

@@ -3,8 +3,6 @@
 Error messages name files and keys, never a password or a token.
 """
 
-from __future__ import annotations
-
 import os
 import tomllib
 from collections.abc import Awaitable, Callable, Mapping, Sequence

@@ -6,8 +6,6 @@ So a new leader needs nothing from the former one. `status`, `verify` and `promo
 `Comparison` of a round.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Collection, Mapping
 from functools import partial

@@ -4,8 +4,6 @@ Leader epochs are the exact check. This one covers the logs that have none: thos
 message formats, and those of a source that was restored from an older copy and uses the same epochs again.
 """
 
-from __future__ import annotations
-
 from nebula.broker.mirrors.source_logs import READ_BYTES, Diverged
 from nebula.broker.replicas.replica import Replica
 from nebula.client.core.records.committed_batches import committed_between

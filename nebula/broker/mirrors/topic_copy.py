@@ -8,8 +8,6 @@ and are neither copied nor compared. A config that Nebula does not accept is lef
 valid one.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The status of mirrors, as the CLI, the console and the controller receive it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable
 from typing import Annotated, Literal, NamedTuple, Protocol, TypedDict
 

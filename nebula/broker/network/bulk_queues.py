@@ -4,8 +4,6 @@ Everything for a peer waits behind what is queued: new records, the controller's
 Appends can as well wait in their logs, so a leader queues only enough to keep the link busy.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from nebula.broker.network.peers import BULK_LIMIT, Peers

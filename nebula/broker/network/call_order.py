@@ -21,8 +21,6 @@ later one of the same process wins. A late status of an earlier process, or of s
 one, for at most a second.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import cached_property
 from itertools import count

@@ -1,8 +1,6 @@
 """The calls by which nodes exchange their statuses (`link_monitor.py`).
 They take several paths at once, and are not numbered."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from nebula.broker.calls.declaration import ReceiverChecks, peer_call

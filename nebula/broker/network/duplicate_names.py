@@ -10,8 +10,6 @@ hello.
 A node that was killed and restarted is not refused: the connections of its earlier run are closed or silent.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, Protocol
 

@@ -13,8 +13,6 @@ The operator is most likely watching the node that was just started, so a newly 
 A node that has been running for a while continues, whatever connects to it. In the second case it is not ready.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """GossipProtocol: GossipCluster over UDP. Datagrams and time in, datagrams and events out; nothing is decided here."""
 
-from __future__ import annotations
-
 import random
 import time
 from collections import Counter

@@ -5,8 +5,6 @@ other, so the hello that was sent last wins, not the one that arrives last. Othe
 its cluster has been created, and wait forever.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import count
 

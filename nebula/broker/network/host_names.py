@@ -1,7 +1,5 @@
 """Resolves the host names of other nodes, for IPv4 and IPv6."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

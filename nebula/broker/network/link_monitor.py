@@ -16,8 +16,6 @@ Once a second, each node probes both of its connections to each peer, and exchan
    lost packet blocks all that follows it, so only a new connection can show that small packets pass.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from itertools import chain

@@ -10,8 +10,6 @@ Rules:
    same order.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import re

@@ -1,7 +1,5 @@
 """The calls and probes that wait for a response on one outgoing connection to a peer."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """The contents of frames between nodes: Raft messages, and JSON messages with their required fields and types."""
 
-from __future__ import annotations
-
 import json
 import struct
 from collections.abc import Callable

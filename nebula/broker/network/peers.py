@@ -10,8 +10,6 @@ from another cluster is disconnected. A node that joins with a token has no cert
 response, and the connection closes.
 """
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable

@@ -5,8 +5,6 @@ busy the server is, and TLS, authentication, connection limits and metrics are n
 for 0.2 s. If this process stalls for longer, the server sees a connection that ends without data.
 """
 
-from __future__ import annotations
-
 import errno
 import socket
 import struct

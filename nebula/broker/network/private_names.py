@@ -4,8 +4,6 @@ A later Twisted may rename any of them. That must not show as tracebacks under l
 or as a fast path that is silently off. `tls.py` checks the names of pyOpenSSL and cryptography.
 """
 
-from __future__ import annotations
-
 from functools import cache
 from importlib import import_module
 

@@ -1,7 +1,5 @@
 """TLS over the node's own TCP connections."""
 
-from __future__ import annotations
-
 from functools import cache
 from importlib import import_module
 from typing import Any

@@ -1,7 +1,5 @@
 """A port that accepts both TLS and some plaintext connections, distinguished by their first byte."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -11,8 +11,6 @@ Rules:
    Above `max_pending`, the connection is aborted, because the peer is not reading.
 """
 
-from __future__ import annotations
-
 import os
 import socket
 import threading

@@ -3,8 +3,6 @@
 After a pause or a node's failure, the messages of thousands of Raft groups arrive at once, even in one frame.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ The loop writes, and makes small syncs, by itself. If the disk hangs in such a c
 within seconds. But Kafka's clients wait for their pending requests, for 30 s or more, unless the connection closes.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 

@@ -3,8 +3,6 @@
 Twisted's reactors fit, its `task.Clock` in tests does, and so do the clocks of simulated nodes.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Protocol, cast

@@ -1,7 +1,5 @@
 """Counters with almost no overhead: plain integers without locks, collected on demand."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 Sample = tuple[str, tuple[str, ...], "float | Histogram"]

@@ -1,8 +1,6 @@
 """An EPollReactor with a lean poll and a hook at the end of each iteration.
 Linux only; `process/reactor.py` installs it."""
 
-from __future__ import annotations
-
 import errno
 import math
 import sys

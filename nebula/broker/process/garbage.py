@@ -12,8 +12,6 @@ of reports. With 1,000 active partitions, such a collection finds up to 40,000 l
    new replicas to explain it. This bounds the memory of all cycles.
 """
 
-from __future__ import annotations
-
 import gc
 import sys
 from collections import deque

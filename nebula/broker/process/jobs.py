@@ -12,8 +12,6 @@ A job is a generator. Every `yield` ends a step, and what it returns is its resu
    The simulators check the variables of every job, and the C extension refuses calls from other threads.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Generator

@@ -3,8 +3,6 @@
 Anybody may connect and send nonsense as fast as the network carries it. Without a bound the log would fill the disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from time import monotonic
 from typing import Any

@@ -5,8 +5,6 @@ partitions, groups and producers. That state is never refused for lack of memory
 `nebula.records.batch_memory` limits the size of a single batch.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator

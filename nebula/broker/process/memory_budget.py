@@ -4,8 +4,6 @@ A user waits until some memory is free, takes what it needs, and counts that in 
 exceeded by at most one user's need.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -3,8 +3,6 @@
 twistd changes the user only after the node has opened its ports, read its keys and locked its data directory.
 """
 
-from __future__ import annotations
-
 import os
 import pwd
 import stat

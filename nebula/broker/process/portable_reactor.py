@@ -1,8 +1,6 @@
 """The broker's reactor where there is no epoll, as on macOS:
 Twisted's own, with the end-of-turn hooks and without the fast path."""
 
-from __future__ import annotations
-
 from nebula.broker.process.turns import TurnEndHooks
 from nebula.platforms import base_reactor
 

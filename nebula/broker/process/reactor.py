@@ -1,7 +1,5 @@
 """Creates, installs and closes the `nebula` reactor."""
 
-from __future__ import annotations
-
 import select
 from typing import Any
 

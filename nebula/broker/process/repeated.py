@@ -1,7 +1,5 @@
 """Repeated: a periodic call whose interval can change."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from nebula.broker.process.clock import Clock, Timer

@@ -1,8 +1,6 @@
 """Signals that stop a node's process, in order.
 Twisted knows SIGINT and SIGTERM, and fails at a second one while it stops."""
 
-from __future__ import annotations
-
 import signal
 from contextlib import suppress
 from typing import Any

@@ -6,8 +6,6 @@ it is idle. The handler schedules a call for the next iteration. If the handler 
 iteration is still running, and the stack shows where. Time spent in other processes does not count.
 """
 
-from __future__ import annotations
-
 import atexit
 import signal
 import time

@@ -4,8 +4,6 @@ With Type=notify, `systemctl start` returns once the node is registered. With Wa
 systemd kills the node and starts it again if its loop hangs, or if its disk is dead and the node does not end.
 """
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable, Mapping
 

@@ -1,7 +1,5 @@
 """Tunes the garbage collector, malloc and thread switching for a broker's process."""
 
-from __future__ import annotations
-
 import atexit
 import ctypes
 import gc

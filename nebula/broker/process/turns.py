@@ -16,8 +16,6 @@ Slices and periodic tasks that are due together would add up, so each waits brie
 (`should_postpone`).
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator

@@ -1,7 +1,5 @@
 """The allocators of limited queues. Each is on the leader of its group's partition of ``__share_group_state``."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from attrs import define, field

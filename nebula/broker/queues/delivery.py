@@ -1,8 +1,6 @@
 """Delivery to a share group's member: the log is read,
 and its available records are marked as acquired by the member."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 

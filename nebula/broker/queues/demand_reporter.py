@@ -1,7 +1,5 @@
 """The reporting that a queue's limiters share: each tells its allocator what this node holds and wants."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 

@@ -5,8 +5,6 @@ receive and parse all of them for each job. A whole batch is always a correct re
 cannot be made.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from weakref import WeakSet
 

@@ -4,8 +4,6 @@ The lines of all the member's partitions on this node compete. The response has 
 partition's batches and acquired offsets ascend.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from heapq import heapify, heappop, heapreplace

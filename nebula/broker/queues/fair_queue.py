@@ -1,7 +1,5 @@
 """FairQueue: a queue whose keys take turns, on one node. `nebula.cluster.shares.tenants` has the rules."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Collection
 from functools import partial

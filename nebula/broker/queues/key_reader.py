@@ -1,7 +1,5 @@
 """Reads the keys of fair queues ahead of their deliveries, in time slices and within a share of `max_memory`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass

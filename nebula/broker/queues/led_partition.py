@@ -1,7 +1,5 @@
 """One share partition on its leader: loads and stores the state, runs the timers, and writes the dead letters."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from typing import NamedTuple

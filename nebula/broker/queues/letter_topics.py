@@ -9,8 +9,6 @@ Rules:
 3. A topic that a mirror or a restore is filling, or that is fenced, is not changed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from typing import NamedTuple

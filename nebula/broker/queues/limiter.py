@@ -4,8 +4,6 @@ A node claims scarce slots and tokens only while a fetch waits here, or a member
 Kafka's share consumers fetch from one node at a time, so the node that they have just left must make way for the next.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterable
 from typing import Protocol

@@ -1,7 +1,5 @@
 """LedSharePartitions: the partitions that this node leads, as share groups read them."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from functools import partial

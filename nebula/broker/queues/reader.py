@@ -1,7 +1,5 @@
 """Reads a partition's log for a share group, at any offset."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Sequence
 
 from nebula.broker.replicas.replica import Replica

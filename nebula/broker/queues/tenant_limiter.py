@@ -1,7 +1,5 @@
 """One node's part of a queue's limit per key. `nebula.cluster.shares.tenant_allocation` explains tickets."""
 
-from __future__ import annotations
-
 import math
 from collections import Counter
 from collections.abc import Callable

@@ -12,8 +12,6 @@ Rules:
 4. A partition whose records a pause or a limit withholds keeps its place in `ready`, and wakes no member.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from math import inf

@@ -4,8 +4,6 @@ Steady groups are not ticked (`steady.py`), so periodic work starts from here:
 it depends on the traffic, not on the number of partitions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import takewhile
 

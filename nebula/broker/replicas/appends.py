@@ -1,8 +1,6 @@
 """A replica's bookkeeping of appends: callers waiting for a commit, the state of producers that may retry,
 and traffic counters."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Sequence

@@ -11,8 +11,6 @@ when Python next uses it (`ReplicaState`). So the cost in Python depends on how 
 the number of records.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress

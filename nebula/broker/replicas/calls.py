@@ -1,7 +1,5 @@
 """The calls between the replicas of Raft groups, beside Raft's own messages."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from nebula.broker.calls.declaration import CALL_NUMBER, ReceiverChecks, peer_call

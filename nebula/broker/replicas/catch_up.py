@@ -5,8 +5,6 @@ one reactor turn. Records that are not committed yet wait only while the connect
 The controller's log never waits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from itertools import islice
 from typing import Protocol

@@ -28,8 +28,6 @@ The fast path serves the node's own queue: it applies rule 2 to its connections,
 (`native/src/produce.c`). It does not measure single commits, so Python handles a few requests as samples.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import Counter
 from collections.abc import Callable

@@ -14,8 +14,6 @@
 Every combination that `RULES` does not exclude is valid.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

@@ -1,8 +1,6 @@
 """Confirms that this node still leads its groups: after a pause,
 and for reads of dormant groups (durability rule 6)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from itertools import islice

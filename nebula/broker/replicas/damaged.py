@@ -1,7 +1,5 @@
 """DamagedReplicas: the replicas that health checks report, kept apart so that no check visits the intact ones."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from nebula.broker.replicas.repair import Damage, Repairs, quarantine_cause

@@ -23,8 +23,6 @@ Rules that must not be broken:
 5. Group 0 is never dormant.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any

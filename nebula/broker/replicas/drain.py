@@ -26,8 +26,6 @@ Links, sync rounds and the end-of-turn hook come from the environment (`environm
 so the simulator runs the same code.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Protocol

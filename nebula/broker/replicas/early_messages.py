@@ -1,7 +1,5 @@
 """Holds the messages for groups whose creation this node has not applied yet."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from nebula.model import GroupID, Voter

@@ -4,8 +4,6 @@ When a node dies, its partitions elect new leaders about a hundred at a time, th
 node is only silent, partitions with an append in the last 10 s wait 1.25 election timeouts for it, and idle ones 1.6.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from heapq import heappop, heappush
 

@@ -1,7 +1,5 @@
 """The dependencies of replicas: real in a node, simulated in a test."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field

@@ -18,8 +18,6 @@ short path in Python (`broker/kafka/shares/steady_member.py`).
 The simulator runs the same C code, and detaches partitions and connections at random.
 """
 
-from __future__ import annotations
-
 import math
 import os
 from collections.abc import Callable, Iterator

@@ -4,8 +4,6 @@ The node, the simulator, the tests and the benchmarks all build this host, and d
 disk and sockets, or simulated ones. So the simulation covers the production code, including its wiring.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from nebula.broker.calls.peer_calls import PeerCalls

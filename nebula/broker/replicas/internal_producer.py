@@ -5,8 +5,6 @@ on the node that forwards it, because it occupies a link from then on. It does n
 nodes could wait for each other.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """LogCheckpoints: chooses the replicas whose logs get a new checkpoint, which shortens the next start."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Mapping
 from itertools import islice

@@ -3,8 +3,6 @@
 Other packages decide where a group's members should be. They use these methods, never the Raft node directly.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from nebula.model import Offset, Position, Voter

@@ -4,8 +4,6 @@ A follower with a full disk still responds to heartbeats, so its leader stays in
 cannot be committed. Producers time out and send them again, and all copies are committed when there is space.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Protocol
 

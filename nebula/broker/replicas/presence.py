@@ -12,8 +12,6 @@ A node is silent until it is heard again.
 That is evidence about time only: it begins elections earlier, and never decides one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 
 from nebula.broker.replicas.environment import ReplicaLinks

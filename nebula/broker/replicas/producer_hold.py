@@ -12,8 +12,6 @@ consumers would fall behind without limit. So the commit budget accepts only lig
 3. No hold is longer than `MAX_HOLD_S`, so consumers cannot stop the producers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from math import inf
 

@@ -5,8 +5,6 @@ The thread makes one read at a time, which leaves room for the journal's syncs.
 It reports nothing: the reader reads and verifies the same bytes afterwards, and meets any error itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import closing, suppress
 from threading import Event

@@ -4,8 +4,6 @@ A reader among them is *current*. A node that is saturated serves such readers b
 (`producer_hold.py`). A reader before them replays the log or is slow by itself, and gets only the usual time slices.
 """
 
-from __future__ import annotations
-
 from math import inf
 
 from nebula.model import Offset

@@ -5,8 +5,6 @@ without a vote until the leader has resent the rest. Only corruption is repaired
 left for investigation.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, Literal, NamedTuple
 

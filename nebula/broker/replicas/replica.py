@@ -4,8 +4,6 @@ Every partition has a group, and so has the controller (group 0).
 Clock, disk, links and sync rounds come from outside: the simulator runs this class unchanged.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace

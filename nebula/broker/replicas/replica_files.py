@@ -1,7 +1,5 @@
 """The files of a node's replicas: their creation and opening, and their removal in the background."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress

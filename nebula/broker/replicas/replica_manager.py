@@ -1,7 +1,5 @@
 """All replicas of a node. They are opened and deleted as the controller decides, and are ticked here."""
 
-from __future__ import annotations
-
 import random
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -6,8 +6,6 @@ wait of the reactor and rely on it to be current. The fast path changes neither 
 are read directly.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple, Protocol
 

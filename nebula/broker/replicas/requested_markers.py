@@ -3,8 +3,6 @@
 Such a marker does not touch its replica in Python, so a transaction's markers cost no refreshes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import count
 

@@ -1,7 +1,5 @@
 """Periodic tasks visit a node's replicas some at a time, so that no reactor turn takes long even with thousands."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable, Iterator, Mapping
 
 from nebula.broker.process.clock import Clock

@@ -1,7 +1,5 @@
 """The metrics of a node's replicas."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 

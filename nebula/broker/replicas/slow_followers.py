@@ -5,8 +5,6 @@ So if one quorum commits much later than another, its followers are the cause. T
 slow disk or link. It finds nothing where all followers are equally loaded, or where all partitions have one quorum.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from itertools import chain
 from math import inf

@@ -4,8 +4,6 @@ Monitoring reads all replicas every second. A refresh of each would take a fifth
 so the fast path's counters are only added to those that Python has.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

@@ -25,8 +25,6 @@ Rules that must not be broken:
    No known fault depends on the audit: it limits the damage of an unknown one.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from math import ceil

@@ -10,8 +10,6 @@ Rules:
 3. A round of bulk data lasts much longer than a light one, so that the disk's latency costs little of its bandwidth.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from math import inf
 

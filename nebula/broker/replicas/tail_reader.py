@@ -4,8 +4,6 @@ It reads ahead, and needs no refresh of the replica while it continues in a segm
 committed yet. That is safe only within one term, in which a leader never changes what it has written.
 """
 
-from __future__ import annotations
-
 import struct
 
 from nebula.broker.replicas.read_ahead import LARGE_BATCH_BYTES

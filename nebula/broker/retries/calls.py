@@ -1,7 +1,5 @@
 """The calls with which a coordinator examines the records of a retry topic, and turns them into dead letters."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from nebula.broker.calls.declaration import LEADER_TERM, READ_ONLY, peer_call

@@ -1,7 +1,5 @@
 """The retries that have arrived in a retry topic. A reset archives them in the group's state of that topic."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections.abc import Sequence
 from operator import attrgetter

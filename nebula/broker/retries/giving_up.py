@@ -4,8 +4,6 @@ Such a letter is that of a record in the retry topic, so a resend returns it the
 The leaders of the retry topic and of its schedules write the letters, and the coordinator then drops the retries.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 

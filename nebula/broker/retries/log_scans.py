@@ -1,7 +1,5 @@
 """Scans a retry topic's partition for a coordinator, and separates the selected retries from other records."""
 
-from __future__ import annotations
-
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.retries.calls import RetryScan

@@ -4,8 +4,6 @@ A retry topic has a partition for each topic of its group, up to 32, and the hig
 retries are deleted at the next retention check, except in the last segment.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """RetryTopics: the retry topics of the share groups that this node coordinates."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial

@@ -1,7 +1,5 @@
 """Turns due schedules into batches that their target accepts, and names the schedules that it would refuse."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The calls between nodes that deliver and report scheduled records."""
 
-from __future__ import annotations
-
 from typing import Literal
 
 from nebula.broker.calls.declaration import LEADER_TERM, READ_ONLY, peer_call

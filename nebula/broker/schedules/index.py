@@ -11,8 +11,6 @@ The entry of a recurring schedule has the time of its next occurrence, and the o
 `Recurrences` derives both from several records, so the entry is made only when the log has been read.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from hashlib import blake2b
 from heapq import heapify, heappop, heappush

@@ -1,7 +1,5 @@
 """Reads the log of a schedule topic: in order to fill the index, and by offset for the records that are due."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 from itertools import islice

@@ -1,7 +1,5 @@
 """Enforces the maximum number of pending schedules when batches are produced."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Sequence
 from itertools import chain

@@ -4,8 +4,6 @@ A *label* is a part of a schedule's entry, and takes no further memory. It has t
 is a topic and an error pattern, and the lowest bits of its job's offset. The label 0 stands for an unknown kind.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The loop that delivers the schedules of one schedule topic, for one term of its leader."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any

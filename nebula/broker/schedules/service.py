@@ -1,7 +1,5 @@
 """The schedule topics that this node leads, and the reports, metrics and health problems of all of them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from functools import partial
 

@@ -12,8 +12,6 @@ Rules:
    and leaves a job alone that has failed again meanwhile.
 """
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass

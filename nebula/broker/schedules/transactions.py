@@ -4,8 +4,6 @@ It follows KIP-890: each partition's leader adds the partition to the transactio
 its own. So a partition that refuses its batch needs no marker, and a late batch cannot join the next transaction.
 """
 
-from __future__ import annotations
-
 import base64
 from collections.abc import Sequence
 

@@ -1,7 +1,5 @@
 """The status of scheduled records, as the clients and the console receive it."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, NamedTuple, TypedDict
 
 RetryAction = Literal["count", "run", "discard"]

@@ -9,8 +9,6 @@ Rules:
 4. Prefetching evicts nothing that is in use, and never waits.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Protocol

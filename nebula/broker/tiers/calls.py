@@ -1,7 +1,5 @@
 """The calls between nodes that tiered storage makes."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from nebula.broker.calls.declaration import READ_ONLY, ReceiverChecks, peer_call

@@ -5,8 +5,6 @@ Each leader of a deleted topic records where its partition ended, so that a rest
 A folder is emptied again an hour later, in case an upload arrived late.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 

@@ -1,7 +1,5 @@
 """The problems of tiered storage that need an operator. `health/monitoring/health_checks.py` reports them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 

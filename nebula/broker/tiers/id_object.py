@@ -5,8 +5,6 @@ id and the URL. A node then uploads and deletes only while it has that URL and f
 prefix, or a keys file that names another server, splits no log. ID objects are never deleted.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from functools import partial

@@ -11,8 +11,6 @@ Deletions pause for three minutes after a restart of all nodes. A copy takes the
 long.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from typing import NamedTuple
 

@@ -4,8 +4,6 @@ An object has up to 8 MiB. An upload is due when a segment is full, when 8 MiB a
 after `nebula.tier.upload.ms`. The objects of deleted records may stay for a 24th of the grace period longer.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass

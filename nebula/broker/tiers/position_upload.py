@@ -1,7 +1,5 @@
 """Keeps the groups' positions in tiered topics in the bucket, for a restore without a backup."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 
 from attrs import define

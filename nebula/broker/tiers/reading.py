@@ -6,8 +6,6 @@ A leader downloads whole objects, `PREFETCHED` ahead of each consumer. A fetch d
 partitions have records.
 """
 
-from __future__ import annotations
-
 import math
 from abc import ABC, abstractmethod
 

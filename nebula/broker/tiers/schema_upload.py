@@ -1,8 +1,6 @@
 """Keeps a copy of the schema registry in the bucket, so that uploaded records can be decoded after the loss of the
 cluster."""
 
-from __future__ import annotations
-
 import math
 
 from twisted.internet.defer import Deferred

@@ -1,8 +1,6 @@
 """Tiered storage on one node: it gives each tiered partition that the node leads a `TieredPartition`,
 and does the work for all of them."""
 
-from __future__ import annotations
-
 import json
 import random
 from collections.abc import Awaitable, Callable, Iterable, Iterator

@@ -19,8 +19,6 @@ partition with a missing object takes one LIST every minute at first, and later 
 consumer waits.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable
 from dataclasses import dataclass, field

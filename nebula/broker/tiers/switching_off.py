@@ -5,8 +5,6 @@ If the topic is then compacted, all its objects are deleted without a grace peri
 enabled again about an hour later.
 """
 
-from __future__ import annotations
-
 from itertools import islice
 
 from twisted.internet.defer import Deferred

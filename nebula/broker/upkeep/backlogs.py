@@ -5,8 +5,6 @@ has risen from each period to the next. The logs that are due for compaction can
 there a long wait is a problem too.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from itertools import pairwise

@@ -5,8 +5,6 @@ transactions it reads the batch headers of the segments, which is slow. Then the
 the background. Then the log deletes the files.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 from dataclasses import dataclass, replace

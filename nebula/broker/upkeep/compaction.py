@@ -16,8 +16,6 @@ Rules:
 Compaction uses at most half of a core, and about 110 MiB. After a stop or a crash, the interrupted pass starts over.
 """
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_right
 from collections.abc import Callable, Coroutine, Sequence

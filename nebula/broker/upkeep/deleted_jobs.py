@@ -1,7 +1,5 @@
 """Counts and reports the unfinished jobs of share groups that retention deletes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from shlex import quote
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """Reports the topics that keep records beyond their age. Each leader knows that of its own partitions."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from typing import get_args
 

@@ -1,7 +1,5 @@
 """Expires the state that replicas keep about idempotent producers."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 
 from twisted.internet.defer import Deferred

@@ -5,8 +5,6 @@ replica that was moved or rebuilt, that is the time of the copy. So the leader a
 found in their latest check.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple, Protocol

@@ -1,7 +1,5 @@
 """Verifies the checksums of all segments in the background, at a limited rate."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Assembles the background maintenance of a node's logs. The node and the simulator both use it."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from itertools import starmap
 

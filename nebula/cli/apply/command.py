@@ -1,7 +1,5 @@
 """`nebula apply`: its options, its output and its exit status."""
 
-from __future__ import annotations
-
 import os
 import sys
 import time

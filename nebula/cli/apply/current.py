@@ -1,7 +1,5 @@
 """The state of a cluster, as far as a file can declare it. The number of requests does not grow with each topic."""
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The content of a file for `nebula apply`, with every value in the form in which the cluster stores it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from nebula.client import Acl

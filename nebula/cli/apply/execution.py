@@ -1,7 +1,5 @@
 """Lets the cluster validate a plan, and carries it out."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import groupby

@@ -1,7 +1,5 @@
 """Writes the state of a cluster as a file for `nebula apply`. Equal states give equal text."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path

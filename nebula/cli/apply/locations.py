@@ -1,7 +1,5 @@
 """Finds the line of a value in a TOML document, which `tomllib` does not report."""
 
-from __future__ import annotations
-
 import json
 import re
 import tomllib

@@ -1,7 +1,5 @@
 """Refuses a plan that would lock out the user who applies it, so that no rerun could finish or undo it."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Sequence
 
 from nebula.cli.apply.declaration import Declaration, Mistake

@@ -1,7 +1,5 @@
 """Reads a file for `nebula apply`, and validates all that needs no cluster."""
 
-from __future__ import annotations
-
 import difflib
 import re
 import tomllib

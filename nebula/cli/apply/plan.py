@@ -1,7 +1,5 @@
 """Plans the changes that make a cluster match a file. This module makes no requests."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass, field
 from enum import IntEnum, auto

@@ -1,7 +1,5 @@
 """`nebula acl list|add|remove|check`: manages and tests ACLs."""
 
-from __future__ import annotations
-
 import re
 import shlex
 import unicodedata

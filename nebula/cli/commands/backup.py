@@ -1,7 +1,5 @@
 """`nebula backup create|list|restore|check`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from functools import cache, partial
 from typing import TYPE_CHECKING

@@ -3,8 +3,6 @@
 The client is often the bottleneck. `benchmarks/compare.py` measures the broker's limits with a generator in C.
 """
 
-from __future__ import annotations
-
 import os
 import time
 from collections import deque

@@ -1,7 +1,5 @@
 """`nebula completion SHELL`: the script with which a shell completes our commands."""
 
-from __future__ import annotations
-
 import click
 from click.shell_completion import get_completion_class
 

@@ -1,7 +1,5 @@
 """`nebula topic consume`: selects records, and prints them."""
 
-from __future__ import annotations
-
 import difflib
 import heapq
 import re

@@ -1,7 +1,5 @@
 """`nebula context add|use|list|remove`: manages named clusters."""
 
-from __future__ import annotations
-
 import os
 
 import click

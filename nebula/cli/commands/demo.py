@@ -4,8 +4,6 @@ Every printed figure is measured. The exit status is 0 only if each acknowledged
 its acknowledgement. No process is left running.
 """
 
-from __future__ import annotations
-
 import hashlib
 import logging
 import signal

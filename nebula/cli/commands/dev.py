@@ -1,7 +1,5 @@
 """`nebula dev`: runs a development cluster in this process until Ctrl-C."""
 
-from __future__ import annotations
-
 import os
 import re
 import sys

@@ -1,7 +1,5 @@
 """`nebula explain`: describes the state of a topic, partition or group, its causes, and the remedy."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Container, Iterable, Iterator, Sequence
 from functools import cached_property

@@ -1,7 +1,5 @@
 """`nebula test`: runs a test command of any language again and again, each time with a new broker and other faults."""
 
-from __future__ import annotations
-
 import shlex
 import shutil
 import subprocess

@@ -1,7 +1,5 @@
 """`nebula group list|describe|alter|pause|resume|lag|reset|delete|remove-member`."""
 
-from __future__ import annotations
-
 import shlex
 import sys
 import time

@@ -1,7 +1,5 @@
 """`nebula job list|describe|retry|discard|resend`: the unfinished jobs of a group."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from datetime import UTC, datetime

@@ -1,7 +1,5 @@
 """`nebula login SECRET_FILE`: derives the administrator's credentials from the cluster secret, and saves them."""
 
-from __future__ import annotations
-
 import codecs
 import errno
 import os

@@ -1,7 +1,5 @@
 """`nebula log ls|verify|dump|rescue`: reads a node's files. Nothing is changed, so the node may be running."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

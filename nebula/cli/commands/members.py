@@ -1,7 +1,5 @@
 """`nebula members` with its commands, and `nebula leader`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection
 from typing import Any

@@ -1,8 +1,6 @@
 """`nebula mirror create|status|verify|promote|delete`:
 follow another cluster with the same offsets, and take over from it."""
 
-from __future__ import annotations
-
 import click
 
 from nebula.cli.advice import with_cluster

@@ -1,7 +1,5 @@
 """`nebula node`, which is `twistd -n nebula` under a name that is easier to find, and `nebula init`."""
 
-from __future__ import annotations
-
 import os
 import sys
 from pathlib import Path

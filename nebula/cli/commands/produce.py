@@ -1,7 +1,5 @@
 """`nebula topic produce`: publishes lines of text as records."""
 
-from __future__ import annotations
-
 import os
 import shlex
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """`nebula quota list|set|remove`."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import click

@@ -1,7 +1,5 @@
 """`nebula schedule create|status|list|cancel|reconcile`: scheduled records, which may recur."""
 
-from __future__ import annotations
-
 import time
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """`nebula schema register|check|list|show|delete|compatibility`: a client of the schema registry's HTTP API."""
 
-from __future__ import annotations
-
 import json
 import re
 import ssl

@@ -1,8 +1,6 @@
 """`nebula secret rotate|certificate`: replace the cluster secret,
 and print the certificate that clients should trust."""
 
-from __future__ import annotations
-
 import os
 from contextlib import suppress
 from functools import partial

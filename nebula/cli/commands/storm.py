@@ -1,7 +1,5 @@
 """`nebula storm`: a chaos test on real nodes, with a check of every record."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

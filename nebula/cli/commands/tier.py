@@ -1,7 +1,5 @@
 """The commands of `nebula tier`, and the columns that `nebula topic describe` adds for a tiered topic."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Final

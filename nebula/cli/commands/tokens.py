@@ -1,7 +1,5 @@
 """`nebula token create|list|revoke`: invitations for new nodes of a secured cluster."""
 
-from __future__ import annotations
-
 import math
 import sys
 

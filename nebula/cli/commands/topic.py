@@ -1,7 +1,5 @@
 """`nebula topic`: the commands about topics and their records."""
 
-from __future__ import annotations
-
 import click
 
 from nebula.cli.command_groups import LazyGroup

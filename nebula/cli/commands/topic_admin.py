@@ -1,7 +1,5 @@
 """`nebula topic create|list|describe|alter|delete|trim|move|recreate|resend`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Mapping
 from contextlib import suppress
 from functools import partial

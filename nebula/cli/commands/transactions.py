@@ -1,7 +1,5 @@
 """`nebula txn list|abort`: lists open transactions, and aborts one that blocks consumers."""
 
-from __future__ import annotations
-
 import time
 from typing import TYPE_CHECKING
 

@@ -1,7 +1,5 @@
 """`nebula upgrade`: finalizes the level that all nodes know, after which no node can go back to an older release."""
 
-from __future__ import annotations
-
 import click
 
 from nebula.cli.cluster import BrokerList, brokers_option, connect

@@ -1,7 +1,5 @@
 """`nebula user list|add|passwd|remove`."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import stat

@@ -13,8 +13,6 @@ because a bundle is needed most when the cluster is broken.
 - Other files: the status of groups, transactions, schedules, tiered storage, mirrors and backups.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import platform

@@ -1,7 +1,5 @@
 """One round of the checks of `nebula doctor`, beginning with the cluster's own verdict."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator, Mapping, Sequence
 from shlex import quote

@@ -1,7 +1,5 @@
 """Repeats the checks of `nebula doctor` until their results are stable, and agree with the verdict."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The dead letters and waiting retries of groups, as `nebula doctor` and `nebula explain` report them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import suppress
 from shlex import quote

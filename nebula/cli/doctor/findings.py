@@ -1,7 +1,5 @@
 """The result of one check of `nebula doctor`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Literal, NamedTuple
 

@@ -1,7 +1,5 @@
 """The checks of `nebula doctor` that use only Kafka's APIs: for Apache Kafka, and for Nebula's first release."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from typing import TYPE_CHECKING

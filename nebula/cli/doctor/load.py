@@ -1,7 +1,5 @@
 """The findings of `nebula doctor` about a node's load. A saturated node works, so they leave the exit status at 0."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 

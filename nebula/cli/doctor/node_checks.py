@@ -1,7 +1,5 @@
 """The checks of `nebula doctor` for one node."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 

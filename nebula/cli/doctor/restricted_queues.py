@@ -1,7 +1,5 @@
 """The pauses and limits of queues, as `nebula doctor`, `explain`, `job list` and `group describe` report them."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Iterator
 from shlex import quote

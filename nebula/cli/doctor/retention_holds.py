@@ -1,7 +1,5 @@
 """Names the groups for which retention keeps records that the topic's limits would delete."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from shlex import quote

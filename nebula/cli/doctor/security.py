@@ -1,7 +1,5 @@
 """The security findings of `nebula doctor`: the steps from an open cluster to a secured one."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 

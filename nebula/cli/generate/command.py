@@ -1,7 +1,5 @@
 """`nebula generate`: files for systemd, Prometheus and Grafana, on standard output."""
 
-from __future__ import annotations
-
 import getpass
 import os
 import shutil

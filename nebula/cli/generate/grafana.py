@@ -1,7 +1,5 @@
 """A Grafana dashboard. Its first row says whether all is well; the rows below it say why not."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """Configuration for Prometheus: what to scrape, and the alerting rules."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """A systemd unit for one node: with readiness, a watchdog, and no access to what the node does not need."""
 
-from __future__ import annotations
-
 import posixpath
 import re
 from collections.abc import Sequence

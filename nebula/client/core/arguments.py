@@ -1,7 +1,5 @@
 """Hints for users of other Kafka clients: maps their argument and method names to this client's."""
 
-from __future__ import annotations
-
 import difflib
 from collections.abc import Iterable, Mapping
 from typing import Any

@@ -4,8 +4,6 @@ The host calls `run(now)` after every call into the core, and again not later th
 So the same core runs in a thread with a selector, on any Twisted reactor, and in tests with a simulated clock.
 """
 
-from __future__ import annotations
-
 import heapq
 from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Iterable

@@ -4,8 +4,6 @@ Any unambiguous value is accepted, whatever library it comes from: numpy integer
 time. Anything else raises an error that names the argument, the value and the expected type.
 """
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Collection, Iterable, Mapping
 from datetime import UTC, datetime, timedelta

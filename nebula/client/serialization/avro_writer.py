@@ -5,8 +5,6 @@ fastavro's writer would drop unknown fields silently, write an `int` beyond 32 b
 wrong. Checking a value before fastavro writes it takes several times as long as writing it here.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Mapping
 from datetime import UTC, date, datetime, time, timedelta

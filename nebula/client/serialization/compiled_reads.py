@@ -19,8 +19,6 @@ fields `sku: str` and `count: int = 1`, the function's core is:
 `self` is an `instances.DataclassReader`, which knows the fields' types. The source depends only on the class.
 """
 
-from __future__ import annotations
-
 from annotationlib import Format
 from collections.abc import Callable, Mapping
 from dataclasses import MISSING, fields

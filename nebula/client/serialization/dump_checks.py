@@ -4,8 +4,6 @@ pydantic masks secrets, writes an instance of a subclass with the fields of the 
 NaN as null. Both write the keys 1 and "1" as the same name. A serializer of the program's own may do as it likes.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import re

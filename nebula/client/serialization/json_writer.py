@@ -1,7 +1,5 @@
 """Encodes values as JSON, and validates them against a JSON Schema."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from typing import Any

@@ -5,8 +5,6 @@ that gives one of those names a type, but accepts one that only lists the name. 
 the client can check later changes.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Collection, Iterator
 from contextlib import suppress

@@ -4,8 +4,6 @@
 A pydantic model is dumped by pydantic, and is recognized by its methods.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Mapping
 from dataclasses import fields, is_dataclass

@@ -1,7 +1,5 @@
 """A blocking client of a schema registry. The asyncio and Twisted clients call it in a worker thread."""
 
-from __future__ import annotations
-
 import base64
 import json
 import ssl

@@ -1,7 +1,5 @@
 """`Serializer`, which encodes values under a registered schema, and the decoding of records that name one."""
 
-from __future__ import annotations
-
 import base64
 import json
 from collections.abc import Callable, Mapping, Sequence

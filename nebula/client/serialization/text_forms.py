@@ -1,7 +1,5 @@
 """The text forms of dates, durations, decimals, addresses and the like, for formats that lack these types."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from contextlib import suppress

@@ -4,8 +4,6 @@ The request is the core's in every other respect. The handler runs the core's co
 and does not hold that while it waits. Unless it gets a job within `WAIT_MS`, the I/O thread continues from there.
 """
 
-from __future__ import annotations
-
 from time import monotonic
 from typing import cast
 

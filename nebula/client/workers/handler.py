@@ -1,7 +1,5 @@
 """One call of a program's handler: its argument, the hook around it, its context, and the wait for its result."""
 
-from __future__ import annotations
-
 import inspect
 import sys
 from annotationlib import Format

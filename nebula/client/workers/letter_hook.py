@@ -5,8 +5,6 @@ already, so `BaseClient.publish` recognizes the letter by one of its headers, an
 that the letter's topic has already is not added again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """The threads or tasks of one worker. Each takes a job from the source, calls the handler, and settles the job."""
 
-from __future__ import annotations
-
 import threading
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Coroutine, Sequence

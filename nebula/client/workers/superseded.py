@@ -1,7 +1,5 @@
 """Recognizes the occurrences of recurring schedules that a worker with `skip_superseded` does not run."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Callable
 

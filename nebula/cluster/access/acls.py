@@ -12,8 +12,6 @@ Allowing READ, WRITE, DELETE or ALTER implies DESCRIBE, and allowing ALTER_CONFI
 imply nothing: denying READ does not deny DESCRIBE.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Container, Iterable, Iterator
 from dataclasses import dataclass

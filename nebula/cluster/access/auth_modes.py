@@ -1,7 +1,5 @@
 """Whether the cluster requires authentication, which follows from what each node reports."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import IntEnum

@@ -4,8 +4,6 @@ A wildcard or a prefix in an ACL can cover a dead letter topic that the nodes cr
 enough to read it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 
 from nebula.cluster.access.acls import AccessDecision, Operation, Resource

@@ -4,8 +4,6 @@ A quota belongs to an entity: a user, a client id, both together, or an address.
 None stands for all that have no quota of their own. Of all quotas that match a client, the most specific one applies.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass

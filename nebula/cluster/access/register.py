@@ -1,7 +1,5 @@
 """Access: the users, ACLs, quotas and tokens in the cluster's state."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from nebula.cluster.access.acls import AclCommand, Acls, AddRules, RemoveRules

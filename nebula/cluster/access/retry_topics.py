@@ -4,8 +4,6 @@ They apply if no ACL of the topic itself decides. A retry is a copy of its job, 
 a permission for the group alone is never enough.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 

@@ -6,8 +6,6 @@ the commands, since all nodes must come to the same result.
 Join tokens, with which a new node gets the cluster's secret, are at the end of this module.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import astuple, dataclass, field, fields, replace
 from math import inf

@@ -1,8 +1,6 @@
 """Users and their SCRAM credentials.
 No password is stored, and none can be computed from the credentials (RFC 5802)."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from hashlib import sha256
 from typing import Any

@@ -4,8 +4,6 @@
 Here are this kind's members, state machine, assignments and records.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass

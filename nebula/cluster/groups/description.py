@@ -1,7 +1,5 @@
 """Describes groups of every kind for display: their members, and the causes and durations of their rebalances."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

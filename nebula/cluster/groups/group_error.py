@@ -4,8 +4,6 @@ A group raises it to refuse immediately. If the request has waited, its `GroupRe
 result. Results carry no error codes; only the API handlers create those.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from nebula.model import NebulaError

@@ -4,8 +4,6 @@ There may be hundreds of thousands, so periodic work must not visit them. They a
 summary of their positions. A group stops being idle as soon as anything about it is written.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from nebula.cluster.groups.offsets import Holder, OffsetsOwner

@@ -1,8 +1,6 @@
 """Migrates a running group between the classic protocol and the consumer protocol.
 Its members keep their partitions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from nebula.assignors.protocol import decode_subscription, encode_assignment, has_user_data

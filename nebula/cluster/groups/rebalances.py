@@ -1,7 +1,5 @@
 """A history of recent rebalances and their causes, for diagnosis."""
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field

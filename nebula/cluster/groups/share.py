@@ -7,8 +7,6 @@ The group initializes a partition's share state before it assigns the partition;
 deliver records (`nebula.cluster.shares`). `nebula.cluster.groups.assigned` explains what this kind shares with others.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The acknowledgements that members send, and the outcomes that metrics count."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import IntEnum, StrEnum
 from itertools import groupby

@@ -1,7 +1,5 @@
 """OffsetRuns: a set of offsets that needs 16 bytes for each run of adjacent ones."""
 
-from __future__ import annotations
-
 from array import array
 from bisect import bisect_left, bisect_right
 

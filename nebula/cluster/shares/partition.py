@@ -1,7 +1,5 @@
 """The state machine of a share partition: acquisitions, acknowledgements and expired locks."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence

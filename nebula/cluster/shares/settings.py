@@ -1,7 +1,5 @@
 """The settings of a share group."""
 
-from __future__ import annotations
-
 import re
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """The delivery states of records, and the ranges of offsets in which a share partition tracks them."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from enum import IntEnum
 from typing import NamedTuple

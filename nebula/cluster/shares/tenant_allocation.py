@@ -13,8 +13,6 @@ Rules:
 4. An allocator that may not know all running jobs gives no tickets until each node has had time to report.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from itertools import count
 from math import inf

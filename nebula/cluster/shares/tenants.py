@@ -18,8 +18,6 @@ Rules:
 5. Only jobs that were delivered count against the limit of record locks.
 """
 
-from __future__ import annotations
-
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator
 from itertools import chain, count, islice

@@ -1,7 +1,5 @@
 """The state of a share partition that only its current leader knows."""
 
-from __future__ import annotations
-
 from collections import Counter
 from dataclasses import dataclass, field
 

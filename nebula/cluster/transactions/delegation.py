@@ -12,8 +12,6 @@ has used. Rules:
 3. A partition that a request has added or verified is never removed.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
 

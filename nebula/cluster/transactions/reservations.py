@@ -10,8 +10,6 @@ without having any records of the transaction, which readers skip. The format is
 for every release.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from nebula.cluster.transactions.transitions import TransactionPartition

@@ -5,8 +5,6 @@ Each function returns the new row. If nothing is to be written, that is the row 
 another producer id, the caller passes one as `fresh_id` once it is asked for it by `ProducerIdNeeded`.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, replace

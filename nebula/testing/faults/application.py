@@ -1,7 +1,5 @@
 """`Application`: a process under test, which is started again after it has failed or a fault has killed it."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Ends a run of a test in this process when its time is up."""
 
-from __future__ import annotations
-
 import faulthandler
 import os
 import signal

@@ -1,7 +1,5 @@
 """Removes and adds the members of a test broker's groups, with the requests that a client would send."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
 from typing import Any, NamedTuple

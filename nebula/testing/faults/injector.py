@@ -1,8 +1,6 @@
 """`FaultInjector`: intercepts the requests of nodes in this process, and injects faults into them.
 Use it in the reactor's thread."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The kinds of faults, the requests that they apply to, and their descriptions."""
 
-from __future__ import annotations
-
 import json
 from typing import NamedTuple
 

@@ -1,7 +1,5 @@
 """`NamedFaults`: one method for each kind of fault."""
 
-from __future__ import annotations
-
 from nebula.testing.faults.kinds import ANY, GROUP, KINDS, READS_OF, TOPIC, TRANSACTIONAL_ID, FaultTarget, RequestFault
 
 MAX_SECONDS = 600.0

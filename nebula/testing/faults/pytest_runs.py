@@ -1,8 +1,6 @@
 """`pytest --nebula-faults` and `--nebula-replay`.
 All runs of a test happen in one process, and are reported as one test."""
 
-from __future__ import annotations
-
 import asyncio
 import dis
 import os

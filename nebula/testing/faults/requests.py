@@ -1,7 +1,5 @@
 """Finds the target of a client's request, and recognizes its retries."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Hashable, Iterator
 from typing import Any

@@ -3,8 +3,6 @@
 Faults are blamed only if they fail the test twice more, and it still passes without them.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress

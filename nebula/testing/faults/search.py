@@ -1,7 +1,5 @@
 """Draws the faults of a test's runs from a seed, and parses the text that repeats them."""
 
-from __future__ import annotations
-
 import ast
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """`RunTraffic`: the requests of one run of a test, for which faults are drawn, and their effects, for the timeline."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple

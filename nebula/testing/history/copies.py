@@ -1,7 +1,5 @@
 """The rule for exactly-once copies: the committed records of the copy are those of its source."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 

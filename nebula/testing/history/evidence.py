@@ -1,8 +1,6 @@
 """The evidence about one partition: what was acknowledged, what readers and observers saw,
 and what is stored in the end."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence, Set
 from dataclasses import dataclass, field
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The judge: it checks each partition's history against all rules. It needs no clock, no socket and no client."""
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise

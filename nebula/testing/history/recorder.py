@@ -4,8 +4,6 @@ Call each method at the time that its docstring names. The recorder draws conclu
 before another began. So a late call can hide a violation, but cannot cause a false one. Threads may share the recorder.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 

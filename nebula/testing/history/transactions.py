@@ -1,7 +1,5 @@
 """The rules for transactions: each one ends, a committed one is completely visible, and an aborted one is invisible."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterable
 from enum import Enum

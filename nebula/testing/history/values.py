@@ -1,7 +1,5 @@
 """The values of a history's records. Each consists of its writer's name, its number, and padding."""
 
-from __future__ import annotations
-
 from nebula.testing.history.evidence import KnownRecord
 
 

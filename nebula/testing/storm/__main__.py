@@ -1,7 +1,5 @@
 """python -m nebula.testing.storm --seeds 1-200 --jobs 4: many storms."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import sys

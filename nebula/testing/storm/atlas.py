@@ -10,8 +10,6 @@ Nodes that are killed, frozen or cut off lose nothing that they acknowledged. So
 they let the cluster do some work, and leave a time line that people can follow.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Sequence
 from random import Random

@@ -3,8 +3,6 @@
 This lets a storm, which uses threads, share its operations with the simulator, which uses a reactor.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 

@@ -1,8 +1,6 @@
 """Consumers of several libraries with one small interface.
 Each reads one partition from its beginning, or is in a group."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any, NamedTuple, Protocol

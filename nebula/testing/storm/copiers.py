@@ -1,8 +1,6 @@
 """Programs that copy a topic exactly once, with several client libraries,
 and the checks of their progress and their results."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable, Sequence

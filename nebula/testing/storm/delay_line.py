@@ -1,8 +1,6 @@
 """Network delay without netem, which many kernels lack:
 the bridge drops a node's frames, and a thread forwards them later."""
 
-from __future__ import annotations
-
 import select
 import socket
 import time

@@ -7,8 +7,6 @@
 The time line has the seconds that each took. The limits are generous, because a storm's machine is busy.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import os

@@ -3,8 +3,6 @@
 A fault that loses records begins when the other nodes have them all, and tells the atlas when they are lost.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """The disks of a storm's nodes: file system images that can lose their power or fill up."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

@@ -1,7 +1,5 @@
 """The nftables rules with which a storm's bridge drops the packets of cut links."""
 
-from __future__ import annotations
-
 import subprocess
 from collections.abc import Iterable
 from typing import NamedTuple

@@ -3,8 +3,6 @@
 Each is a context manager: it breaks something when it is entered, and heals it when it is left.
 """
 
-from __future__ import annotations
-
 import signal
 import time
 from collections.abc import Callable, Iterator, Sequence

@@ -3,8 +3,6 @@
 It uses the test broker's `FaultInjector`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from random import Random
 

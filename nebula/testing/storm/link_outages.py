@@ -5,8 +5,6 @@ must do no harm. A late copy matters most if its receiver still leads, so most o
 leadership of the partitions involved.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from itertools import product

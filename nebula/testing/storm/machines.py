@@ -1,8 +1,6 @@
 """The machines of a storm: a cluster in which each node has its own virtual network link,
 if the storm has the privileges for that."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import urllib.request

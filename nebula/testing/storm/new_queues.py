@@ -1,7 +1,5 @@
 """Share groups that begin to read while a link is cut, so that the initialization of their state is repeated."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time

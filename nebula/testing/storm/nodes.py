@@ -1,7 +1,5 @@
 """Checks of the nodes themselves: their processes, their logs and their files."""
 
-from __future__ import annotations
-
 import os
 import re
 import time

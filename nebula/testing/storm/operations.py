@@ -7,8 +7,6 @@ An operation may fail while a node has a fault.
 Then it may have been carried out all the same, and what it has recorded in the history holds in both cases.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from contextlib import suppress
 from random import Random

@@ -3,8 +3,6 @@
 Each is a context manager, and `diagnosis.py` checks the cluster while it lasts.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

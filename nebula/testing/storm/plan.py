@@ -1,7 +1,5 @@
 """The plan of a storm, drawn from a seed."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from importlib.util import find_spec

@@ -1,7 +1,5 @@
 """Runs one storm in its own namespaces, and writes its outcome."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """Producers of several libraries with one small interface."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import time

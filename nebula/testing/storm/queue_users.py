@@ -1,7 +1,5 @@
 """The programs of a storm that share a queue: threads that write tasks, and threads that work on them."""
 
-from __future__ import annotations
-
 import logging
 import time
 from collections.abc import Callable

@@ -3,8 +3,6 @@
 Storms and simulated clusters share these functions, so they are coroutines (see `operations.py`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

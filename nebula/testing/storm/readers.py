@@ -1,7 +1,5 @@
 """Threads that read topics, a few seconds each: one partition from its beginning, or the whole topic in its group."""
 
-from __future__ import annotations
-
 import sys
 import time
 import traceback

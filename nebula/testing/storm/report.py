@@ -1,7 +1,5 @@
 """The readable report of a storm's outcome."""
 
-from __future__ import annotations
-
 import os
 from collections import Counter
 from collections.abc import Iterator, Mapping

@@ -1,7 +1,5 @@
 """Runs a series of storms in parallel. Each result is appended to a file, so an interrupted series can be resumed."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -5,8 +5,6 @@ kills all its descendants with it. Its mounts and its network belong to it alone
 names and addresses.
 """
 
-from __future__ import annotations
-
 import ctypes
 import os
 import shutil

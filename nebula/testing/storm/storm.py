@@ -1,7 +1,5 @@
 """One storm from its beginning to its verdict."""
 
-from __future__ import annotations
-
 import signal
 import time
 from collections import Counter

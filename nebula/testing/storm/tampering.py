@@ -4,8 +4,6 @@ The node's process replaces some functions of `os` and `time`. The storm control
 memory. Faults that the C extension must see too are in `disk_calls.c`, which a storm with such faults preloads.
 """
 
-from __future__ import annotations
-
 import ctypes
 import errno
 import mmap

@@ -1,7 +1,5 @@
 """A readable log of the operations."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The topics of a storm, what was done to each, and what clients saw of it."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Programs that write in transactions with several client libraries, and the check of their results."""
 
-from __future__ import annotations
-
 import logging
 import math
 import time

@@ -1,7 +1,5 @@
 """The state that the operations, faults and checks of a chaos test share."""
 
-from __future__ import annotations
-
 import urllib.error
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager

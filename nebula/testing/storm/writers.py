@@ -1,7 +1,5 @@
 """The threads of a storm that write records."""
 
-from __future__ import annotations
-
 from collections import Counter
 from functools import partial
 from random import Random

@@ -1,7 +1,5 @@
 """A real `ClusterSnapshot` of three nodes whose reports a test writes."""
 
-from __future__ import annotations
-
 from hashlib import sha256
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """The credentials and the permission that each page and each action of the console needs."""
 
-from __future__ import annotations
-
 from unittest.mock import AsyncMock, Mock
 
 from twisted.internet.defer import succeed

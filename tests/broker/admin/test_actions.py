@@ -1,7 +1,5 @@
 """The effects of the console's actions. Their previews and refusals change nothing."""
 
-from __future__ import annotations
-
 from functools import partial
 from unittest import mock
 

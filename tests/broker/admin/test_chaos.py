@@ -1,7 +1,5 @@
 """Nodes of a demo that are broken on purpose: orders go through a real socket, to processes that are made up."""
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 import time

@@ -1,7 +1,5 @@
 """The console of a node that is a cluster by itself. Its responses have the types that the manual tells of."""
 
-from __future__ import annotations
-
 import base64
 import json
 import time

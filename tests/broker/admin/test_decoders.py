@@ -1,7 +1,5 @@
 """The display of keys and values."""
 
-from __future__ import annotations
-
 import json
 from importlib.metadata import EntryPoint
 from typing import Any

@@ -1,7 +1,5 @@
 """The console and the CLI have equal effects and equal refusals, and a preview is what its action then does."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import random

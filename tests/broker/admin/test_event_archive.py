@@ -1,7 +1,5 @@
 """Events that outlive the process, and the past that is made of them."""
 
-from __future__ import annotations
-
 import os
 from itertools import product
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The description of a group whose coordinator does not respond."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from unittest.mock import Mock
 

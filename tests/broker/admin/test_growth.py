@@ -1,7 +1,5 @@
 """The console's work grows at most linearly with topics, partitions and groups, and no reactor turn gets longer."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from types import SimpleNamespace

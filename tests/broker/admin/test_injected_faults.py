@@ -1,7 +1,5 @@
 """The console's injected faults, on a real cluster in this process."""
 
-from __future__ import annotations
-
 import inspect
 import os
 import re

@@ -1,7 +1,5 @@
 """The jobs of a queue by key, and the discarding of those that wait in its partitions."""
 
-from __future__ import annotations
-
 import json
 import random
 import re

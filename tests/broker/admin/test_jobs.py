@@ -1,7 +1,5 @@
 """Lists of jobs and the actions on them, in the console and over the clients' port, with their permissions."""
 
-from __future__ import annotations
-
 import json
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """Live streams: each reader gets each update once."""
 
-from __future__ import annotations
-
 from typing import Any, cast
 
 from twisted.internet.defer import Deferred, succeed

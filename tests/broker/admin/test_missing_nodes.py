@@ -1,7 +1,5 @@
 """The pages of a cluster in which a node is down or does not respond: nothing unknown is shown as known."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from unittest.mock import Mock
 

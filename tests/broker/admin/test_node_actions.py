@@ -1,7 +1,5 @@
 """The requests with which the console drains and removes a node."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from twisted.internet.defer import succeed

@@ -1,7 +1,5 @@
 """The search of one partition: its filters, and where a piece ends."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from twisted.internet.defer import fail

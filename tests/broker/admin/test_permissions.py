@@ -1,7 +1,5 @@
 """Showing and changing ACLs in the console."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from nebula.broker.admin.tables import BadRequest

@@ -1,7 +1,5 @@
 """The counts of a share group's jobs, on a leader and for the whole cluster."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from unittest.mock import Mock
 

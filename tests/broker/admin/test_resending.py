@@ -1,7 +1,5 @@
 """The action `topic-resend`: which dead letters go back, as which records, and how far the progress is committed."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 from twisted.internet.defer import Deferred, DeferredList

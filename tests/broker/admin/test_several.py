@@ -1,7 +1,5 @@
 """One node's console gets the data of other nodes as JSON."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import TestCase

@@ -1,7 +1,5 @@
 """One node's console shows the data of other nodes, also while leaders move."""
 
-from __future__ import annotations
-
 from nebula.broker.process.clock import pause
 from tests.broker.admin.test_several import SeveralCase
 

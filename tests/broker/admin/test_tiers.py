@@ -1,7 +1,5 @@
 """The console's API for tiered storage, in a simulated cluster whose partitions have different leaders."""
 
-from __future__ import annotations
-
 import json
 import os
 from typing import Any

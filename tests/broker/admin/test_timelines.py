@@ -1,7 +1,5 @@
 """Time lines of fail-overs and rebalances."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The list of open transactions."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from twisted.internet.defer import succeed

@@ -1,7 +1,5 @@
 """Queues, dead letters, transactions and exact records through the console's API, on three real nodes."""
 
-from __future__ import annotations
-
 import copy
 import json
 import shlex

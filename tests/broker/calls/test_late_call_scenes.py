@@ -1,7 +1,5 @@
 """Calls between nodes that arrive late, and hellos that change: one scene for each check (call rules 1 to 3)."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from dataclasses import replace
 

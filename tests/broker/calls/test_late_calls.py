@@ -1,8 +1,6 @@
 """Simulated worlds in which calls between nodes arrive late or twice,
 and scenes for the calls that name a leader's term."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase

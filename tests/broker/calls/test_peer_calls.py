@@ -1,7 +1,5 @@
 """Declared calls between two nodes, whose transport encodes them as JSON."""
 
-from __future__ import annotations
-
 import json
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """Replicas that are opened and deleted as the controller says, many at a time."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from collections.abc import Callable, Iterator

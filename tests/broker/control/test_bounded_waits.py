@@ -1,7 +1,5 @@
 """Waiting a bounded time for the cluster to settle."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

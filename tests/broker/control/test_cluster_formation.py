@@ -1,7 +1,5 @@
 """Cluster formation: the conditions for founding and joining, and the messages of a waiting node."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Mapping
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The controller's log does not grow forever: snapshots, restarts from them, and a power cut at every step."""
 
-from __future__ import annotations
-
 import random
 import zlib
 from typing import Any

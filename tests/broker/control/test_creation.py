@@ -1,7 +1,5 @@
 """The controller's refusals become exceptions that give the reason."""
 
-from __future__ import annotations
-
 import random
 import re
 from pathlib import Path

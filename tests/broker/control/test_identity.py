@@ -1,7 +1,5 @@
 """Identity: whose data directory it is, and the number that a node's name asks for."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import random

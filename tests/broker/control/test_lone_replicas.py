@@ -1,7 +1,5 @@
 """The conditions under which the last of two replicas may continue alone."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock

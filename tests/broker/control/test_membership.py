@@ -1,7 +1,5 @@
 """A member of a cluster that gets thousands of new partitions."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

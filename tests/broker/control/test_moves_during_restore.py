@@ -1,7 +1,5 @@
 """Whole nodes change the members of a topic that is being restored, and no step takes an offset (membership rule 4)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

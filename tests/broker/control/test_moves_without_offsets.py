@@ -1,7 +1,5 @@
 """Reassignments in whole nodes take no offset (membership rule 4), also in logs in which earlier ones did."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from unittest import mock
 

@@ -1,7 +1,5 @@
 """Partitions that move while disks are lost: no node leads a partition that has left it, and every move ends."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 

@@ -1,7 +1,5 @@
 """Producer ids: each is given once, and a flood of requests costs the controller little."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

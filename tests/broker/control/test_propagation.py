@@ -1,7 +1,5 @@
 """An acknowledged change of configs or access is in force at every live node."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

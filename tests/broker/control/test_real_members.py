@@ -1,7 +1,5 @@
 """Nodes that come and go: a wiped disk, a fourth and a fifth node, a planned stop."""
 
-from __future__ import annotations
-
 import signal
 from urllib.request import urlopen
 

@@ -1,7 +1,5 @@
 """A node's start: one step follows the other."""
 
-from __future__ import annotations
-
 from twisted.internet.threads import deferToThread
 from twisted.trial.unittest import TestCase
 

@@ -1,7 +1,5 @@
 """`ReplicaMover` gives leadership back to a node that has returned, once that node's clients have too."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Replicas that a node need not hold any more: deleted once the controller's leader says so, but for what it leads."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """Starts that are refused because they would expose the node unintentionally."""
 
-from __future__ import annotations
-
 import os
 import random
 import stat

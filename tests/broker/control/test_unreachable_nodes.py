@@ -1,7 +1,5 @@
 """The nodes that Metadata responses omit because they have been unreachable for some time."""
 
-from __future__ import annotations
-
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """A node that is gone for good is forgotten, and may come back all the same."""
 
-from __future__ import annotations
-
 from nebula.testing.processes import eventually
 from nebula.testing.wireclient import WireClient
 from nebula.wire import errors

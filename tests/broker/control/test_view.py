@@ -1,7 +1,5 @@
 """`ClusterView`: partition leaders, reports of changed topics, and the wait for other nodes' state."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Combining the consumed offsets that the coordinators report."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 from twisted.trial.unittest import SynchronousTestCase

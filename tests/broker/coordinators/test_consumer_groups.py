@@ -1,7 +1,5 @@
 """The responses to members of a group that has just lost its coordinator."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

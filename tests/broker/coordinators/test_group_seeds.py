@@ -1,7 +1,5 @@
 """Worlds of consumer groups: what a coordinator has answered stays true, whatever becomes of it."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.partition.groups import run

@@ -1,7 +1,5 @@
 """How far consumer groups are behind: what is asked of whom, and what is made of the answers."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 from unittest import mock

@@ -1,7 +1,5 @@
 """How partitions learn that a transaction has ended, when some of them cannot hear it yet."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any

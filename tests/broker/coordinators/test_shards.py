@@ -1,7 +1,5 @@
 """Shards over a simulated disk: loading in slices, damage, and a state that the next coordinator finds again."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """The commits and peer calls that a transaction costs, and the rules that keep the savings safe."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

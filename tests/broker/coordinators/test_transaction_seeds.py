@@ -1,7 +1,5 @@
 """Transactions in simulated worlds of whole nodes: coordinators, partitions and groups at once, under all faults."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase

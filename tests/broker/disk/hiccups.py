@@ -6,8 +6,6 @@ As long as there is a FILE, it says which syncs are slow, and for how many secon
 COMMAND is python's, with -c: it runs in this process.
 """
 
-from __future__ import annotations
-
 import os
 import sys
 import time

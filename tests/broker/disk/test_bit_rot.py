@@ -1,7 +1,5 @@
 """Bit rot under real nodes: told from a torn tail, repaired by the leader, and nothing acknowledged is lost."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

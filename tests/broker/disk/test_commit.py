@@ -1,7 +1,5 @@
 """Group commit: how many syncs, on which thread, and what a failure ends."""
 
-from __future__ import annotations
-
 import os
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The data directory itself."""
 
-from __future__ import annotations
-
 import errno
 import os
 import stat

@@ -1,7 +1,5 @@
 """A node that may open few files, or serve few clients."""
 
-from __future__ import annotations
-
 import os
 from contextlib import ExitStack
 

@@ -1,7 +1,5 @@
 """Descriptors: more files than there are descriptors for, and nothing is lost by it."""
 
-from __future__ import annotations
-
 import errno
 import gc
 import os

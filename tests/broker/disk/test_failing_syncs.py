@@ -1,7 +1,5 @@
 """Disks that fail under real nodes: libfiu makes fdatasync return EIO (Debian: fiu-utils)."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from typing import Any

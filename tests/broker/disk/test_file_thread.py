@@ -1,7 +1,5 @@
 """The background's thread: in order, off the reactor's thread, and withdrawn when somebody needs the files."""
 
-from __future__ import annotations
-
 import threading
 import time
 from functools import partial

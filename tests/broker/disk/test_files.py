@@ -1,7 +1,5 @@
 """The real disk: nothing copied, nothing cut short, and one process per data directory."""
 
-from __future__ import annotations
-
 import errno
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Disks that fill under real nodes: tmpfs of a fixed size (needs the right to mount, so root)."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """A node whose data directory, or a part of it, was put back from an old copy, while the others have everything."""
 
-from __future__ import annotations
-
 import os
 import shutil
 

@@ -1,7 +1,5 @@
 """A node whose disk is slow, or hesitates: the others go on, and it keeps its part of the work."""
 
-from __future__ import annotations
-
 import os
 import sys
 

@@ -1,7 +1,5 @@
 """A full disk: publishes are refused with a reason, nothing else stops, and it goes on when there is room."""
 
-from __future__ import annotations
-
 import errno
 import random
 from typing import Any

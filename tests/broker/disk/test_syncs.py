@@ -1,7 +1,5 @@
 """Many files in one round: by one syncfs where that is trusted, and never less durable than one by one."""
 
-from __future__ import annotations
-
 import errno
 import gc
 import os

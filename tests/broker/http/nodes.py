@@ -1,7 +1,5 @@
 """Functions that prepare and examine a `ManualBroker`, for the tests of the console and of the REST API."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import ensureDeferred
 from twisted.python.failure import Failure
 

@@ -1,7 +1,5 @@
 """Whether a response of the console's API has the type that the manual's page is made from."""
 
-from __future__ import annotations
-
 from types import NoneType, UnionType
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints, is_typeddict
 

@@ -1,7 +1,5 @@
 """The console's API over HTTP, with a scripted console."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 from unittest import mock

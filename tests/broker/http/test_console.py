@@ -1,7 +1,5 @@
 """The console's static files and their restrictions. `tests/broker/admin/pages` tests the pages in a browser."""
 
-from __future__ import annotations
-
 import re
 from gzip import compress, decompress
 

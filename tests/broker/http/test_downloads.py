@@ -1,7 +1,5 @@
 """Downloads of records, as jq, spreadsheets and `nebula produce -J` read them."""
 
-from __future__ import annotations
-
 import csv
 import io
 import json

@@ -1,7 +1,5 @@
 """The pages on a port that speaks TLS, and answers without it only what anybody may know."""
 
-from __future__ import annotations
-
 import ssl
 from collections.abc import Mapping
 from http.client import HTTPConnection, HTTPSConnection

@@ -1,7 +1,5 @@
 """The slower tests of records and schemas over HTTP: tables, a registry that moves, and untrusted input."""
 
-from __future__ import annotations
-
 import base64
 import gzip
 import io

@@ -1,7 +1,5 @@
 """The registry and records by HTTP at real nodes: a slow reader, and a leader that is killed."""
 
-from __future__ import annotations
-
 from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from threading import Event

@@ -1,7 +1,5 @@
 """The conversion of a POST request to records, without a node."""
 
-from __future__ import annotations
-
 import gzip
 
 from twisted.trial.unittest import SynchronousTestCase

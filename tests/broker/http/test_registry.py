@@ -1,7 +1,5 @@
 """The registry and records by HTTP at real nodes: at each of them, with logins, and while one dies."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import json

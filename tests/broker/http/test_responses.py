@@ -1,7 +1,5 @@
 """The types of the console's API, and the manual's page that is made of them."""
 
-from __future__ import annotations
-
 import re
 from typing import get_type_hints
 

@@ -1,7 +1,5 @@
 """The HTTP server in front of the REST API: authentication, TLS, other origins, and streamed responses."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred, fail, succeed

@@ -1,8 +1,6 @@
 """The site beside a node, without a node and without sockets:
 health, readiness, metrics, events, and hostile readers."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Calls that list, add and remove ACLs."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

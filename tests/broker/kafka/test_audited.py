@@ -1,7 +1,5 @@
 """The audit log records the changes that clients make."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Authorization: the permissions that each API needs, and the responses to clients without them."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import Any

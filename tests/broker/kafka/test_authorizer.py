@@ -1,7 +1,5 @@
 """The authorizer's cache."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

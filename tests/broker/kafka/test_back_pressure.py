@@ -1,7 +1,5 @@
 """Produce requests beyond the commit budget wait in order, however long that takes."""
 
-from __future__ import annotations
-
 import tempfile
 
 from twisted.internet.error import ConnectionDone

@@ -1,7 +1,5 @@
 """The table of calls fits the protocol's schemas."""
 
-from __future__ import annotations
-
 from inspect import iscoroutinefunction
 from typing import Any
 

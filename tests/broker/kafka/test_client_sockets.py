@@ -1,7 +1,5 @@
 """Producers on the fast path, over real sockets: their responses, and the requests that Python still handles."""
 
-from __future__ import annotations
-
 import gc
 import math
 import os

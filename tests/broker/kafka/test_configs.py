@@ -1,7 +1,5 @@
 """A broker's static, dynamic and default configs, as DescribeConfigs reports them."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

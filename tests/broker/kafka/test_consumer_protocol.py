@@ -1,7 +1,5 @@
 """The APIs of the consumer protocol (KIP-848), and such groups in the responses of other APIs."""
 
-from __future__ import annotations
-
 from functools import partial
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Consumers on the fast path, over real sockets: its responses equal Python's,
 and Python handles all other requests."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import random

@@ -1,7 +1,5 @@
 """Long polls: their wake-ups, their cost, and the effect of one failed partition on the others."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 from collections.abc import Callable

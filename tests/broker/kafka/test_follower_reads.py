@@ -1,7 +1,5 @@
 """Consumers that have named their rack read from the replica there (KIP-392)."""
 
-from __future__ import annotations
-
 import tempfile
 from typing import Any
 

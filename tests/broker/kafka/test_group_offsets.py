@@ -1,7 +1,5 @@
 """OffsetCommit and OffsetFetch: offsets belong to a topic, not to its name."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred, fail

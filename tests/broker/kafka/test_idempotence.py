@@ -1,7 +1,5 @@
 """Idempotent producers with several batches in flight, and a leader that refuses one of them."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from typing import Any

@@ -1,7 +1,5 @@
 """A node's shutdown: the requests that still get a response, and how connections end."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.address import IPv4Address

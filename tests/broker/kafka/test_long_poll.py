@@ -1,7 +1,5 @@
 """A request that waits, whichever call it is."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any

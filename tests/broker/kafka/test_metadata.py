@@ -1,7 +1,5 @@
 """Metadata of many topics: building it in slices gives the same result, and only changed topics are encoded again."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

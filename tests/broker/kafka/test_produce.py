@@ -1,7 +1,5 @@
 """Refusals and response fields of produce requests, at a leader without sockets."""
 
-from __future__ import annotations
-
 import gc
 import tempfile
 from typing import Any

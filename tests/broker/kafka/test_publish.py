@@ -1,7 +1,5 @@
 """Publishing in process: records from another node pass the same checks as those from a client."""
 
-from __future__ import annotations
-
 import base64
 import tempfile
 from typing import Any

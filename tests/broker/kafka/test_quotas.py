@@ -1,7 +1,5 @@
 """Quotas: the quota that applies, the throttle time, and how a client learns of it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

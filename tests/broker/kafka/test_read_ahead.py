@@ -1,7 +1,5 @@
 """Fetches of records that are not in the page cache."""
 
-from __future__ import annotations
-
 from tempfile import TemporaryDirectory
 
 from twisted.trial.unittest import SynchronousTestCase

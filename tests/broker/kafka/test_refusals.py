@@ -1,7 +1,5 @@
 """Exceptions, and the error codes that clients get for them."""
 
-from __future__ import annotations
-
 import re
 from pathlib import Path
 

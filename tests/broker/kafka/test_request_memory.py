@@ -1,7 +1,5 @@
 """The memory limit for concurrent large requests, and the clients that wait for it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 from unittest.mock import Mock

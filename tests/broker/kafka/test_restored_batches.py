@@ -1,7 +1,5 @@
 """The batches that a topic accepts during a restore, and the restore of users."""
 
-from __future__ import annotations
-
 import json
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Clients that ask for much and read little: how many of their requests are looked at."""
 
-from __future__ import annotations
-
 import socket
 from collections.abc import Callable
 from socket import TCP_KEEPCNT, TCP_KEEPIDLE, TCP_KEEPINTVL

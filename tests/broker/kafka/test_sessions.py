@@ -1,7 +1,5 @@
 """Fetch sessions: epochs, their state, and Kafka's limits on the cache."""
 
-from __future__ import annotations
-
 import contextlib
 import random
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Long requests: their responses are those of one call, and others are served in between."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

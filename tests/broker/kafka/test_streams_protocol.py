@@ -1,8 +1,6 @@
 """The APIs of the streams protocol (KIP-1071): an application's internal topics,
 and its group in other APIs' responses."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import maybeDeferred

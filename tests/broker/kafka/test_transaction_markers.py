@@ -1,7 +1,5 @@
 """WriteTxnMarkers, by which operators end transactions that hang."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import succeed

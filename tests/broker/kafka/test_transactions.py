@@ -1,7 +1,5 @@
 """Transactions through one node: from InitProducerId to what readers of committed records get."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock
 

@@ -1,7 +1,5 @@
 """The requests that wait when their connection closes: for each cause of waiting, with and without TLS."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import ssl

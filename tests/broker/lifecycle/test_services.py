@@ -1,7 +1,5 @@
 """The services of a node, and the dispatcher of their operations."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.lifecycle.features import FEATURES

@@ -1,7 +1,5 @@
 """A source and a cluster that mirrors it, both in this process, with short intervals."""
 
-from __future__ import annotations
-
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Mirrors between two Nebula clusters in this process, through the `nebula mirror` command."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

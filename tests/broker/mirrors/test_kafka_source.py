@@ -1,7 +1,5 @@
 """Mirrors of a real Apache Kafka, over TLS and SASL: the manual's migration, and one during which nodes are killed."""
 
-from __future__ import annotations
-
 import atexit
 import itertools
 import signal

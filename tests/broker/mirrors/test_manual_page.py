@@ -1,7 +1,5 @@
 """The manual's page on mirroring, with its sources file and its commands as printed."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase

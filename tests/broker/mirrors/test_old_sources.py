@@ -1,8 +1,6 @@
 """Sources that are old, slow or throttled: their message formats, their configs,
 and the fetch requests that they get."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The comparison of a mirror's last batch with its source, and batches that a mirror cannot take."""
 
-from __future__ import annotations
-
 from itertools import product
 
 from hypothesis import given

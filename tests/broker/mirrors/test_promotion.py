@@ -1,8 +1,6 @@
 """The comparisons of a promotion, and the state that the mirror keeps for them. Both clusters are simulated, with the
 real intervals."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Mirrors of compacted topics, mirrored topics in tiered storage, and failures in both clusters."""
 
-from __future__ import annotations
-
 import signal
 import tempfile
 from pathlib import Path

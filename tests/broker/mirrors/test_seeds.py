@@ -1,8 +1,6 @@
 """Mirrors in simulated worlds, in which the source loses its tail,
 compacts and rewinds groups while the mirror's nodes fail."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Mirrors between real brokers whose source loses records, or whose replicas and leaders move."""
 
-from __future__ import annotations
-
 import shutil
 from urllib.request import urlopen
 

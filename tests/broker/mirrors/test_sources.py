@@ -1,7 +1,5 @@
 """The sources file: invalid contents, and secured sources that need a client certificate or a password."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from unittest import mock
 

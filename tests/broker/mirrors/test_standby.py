@@ -1,7 +1,5 @@
 """A standby of a Nebula cluster: queues, users, quotas and the fence."""
 
-from __future__ import annotations
-
 import os
 from datetime import timedelta
 from pathlib import Path

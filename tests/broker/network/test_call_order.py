@@ -1,7 +1,5 @@
 """The numbers of calls between nodes, under any order of deliveries and restarts."""
 
-from __future__ import annotations
-
 import json
 from itertools import count
 

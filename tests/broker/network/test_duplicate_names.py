@@ -1,7 +1,5 @@
 """Two processes under one node's name: who is listened to, and who ends."""
 
-from __future__ import annotations
-
 import json
 from time import monotonic
 

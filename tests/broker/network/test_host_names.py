@@ -1,7 +1,5 @@
 """Names of nodes: all of their addresses are found and tried."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.address import IPv4Address, IPv6Address

@@ -1,7 +1,5 @@
 """Clusters on IPv6, known by name, and on both versions of IP. Their machine is a namespace, which always has IPv6."""
 
-from __future__ import annotations
-
 import os
 import ssl
 import subprocess

@@ -1,7 +1,5 @@
 """Endpoint strings: what is understood, what is refused, what clients are told, and connections through each kind."""
 
-from __future__ import annotations
-
 import os
 import socket
 import tempfile

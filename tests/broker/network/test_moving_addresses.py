@@ -1,7 +1,5 @@
 """Nodes that are known by name, and come back under other addresses: as containers do that are started again."""
 
-from __future__ import annotations
-
 import ctypes
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """Links between nodes: calls to peers that do not answer, and peers that listen everywhere."""
 
-from __future__ import annotations
-
 import json
 from types import SimpleNamespace
 from typing import Any

@@ -1,7 +1,5 @@
 """Probes of real ports on the loopback interface."""
 
-from __future__ import annotations
-
 import errno
 import socket
 from unittest import mock

@@ -1,7 +1,5 @@
 """A Twisted that lacks a private name is noticed when the node starts."""
 
-from __future__ import annotations
-
 import inspect
 import re
 from pathlib import Path

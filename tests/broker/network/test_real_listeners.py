@@ -1,7 +1,5 @@
 """Nodes whose listeners are named by endpoint strings: other ports, several of them, TLS, addresses behind NAT."""
 
-from __future__ import annotations
-
 import datetime
 import os
 import socket

@@ -1,7 +1,5 @@
 """The port for nodes of a secured cluster: who gets an answer there."""
 
-from __future__ import annotations
-
 import gc
 import json
 import socket

@@ -1,7 +1,5 @@
 """Frames over our transports and over stock ones: whole, in order, uncopied, bounded."""
 
-from __future__ import annotations
-
 import errno
 import socket
 import struct

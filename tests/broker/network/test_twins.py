@@ -1,7 +1,5 @@
 """Two processes under one node's name: a copied disk, and a flag that somebody forgot to change."""
 
-from __future__ import annotations
-
 import os
 import shutil
 

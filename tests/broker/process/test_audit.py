@@ -1,7 +1,5 @@
 """The audit log: what is told, what is left out and counted, and where it goes."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

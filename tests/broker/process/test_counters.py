@@ -1,7 +1,5 @@
 """Counters: what is shown of durations and stalls."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.process.counters import SIZE, Histogram, Stalls

@@ -1,7 +1,5 @@
 """Long work in short steps on a thread of its own."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """A node's log in a file that other programs rotate."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

@@ -1,7 +1,5 @@
 """The node's own log: lines that programs read, lines that people read, and what clients must not write into either."""
 
-from __future__ import annotations
-
 import io
 import json
 from typing import Any

@@ -1,7 +1,5 @@
 """Turns of the reactor that take too long are noted, with what they did."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """The end-of-turn hook on our reactor and on any other, and the tuning of the process."""
 
-from __future__ import annotations
-
 import atexit
 import gc
 import os

@@ -1,7 +1,5 @@
 """A call that is made again and again."""
 
-from __future__ import annotations
-
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 

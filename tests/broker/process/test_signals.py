@@ -1,7 +1,5 @@
 """Signals: each stops a node once, and in order."""
 
-from __future__ import annotations
-
 import signal
 from collections.abc import Callable
 

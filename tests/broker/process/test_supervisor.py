@@ -1,7 +1,5 @@
 """Word to systemd, over a real datagram socket and a clock that is moved by hand."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import socket

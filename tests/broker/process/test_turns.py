@@ -1,7 +1,5 @@
 """Work that runs once while many callers wait for it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from twisted.internet.defer import Deferred

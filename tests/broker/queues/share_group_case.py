@@ -1,7 +1,5 @@
 """The base of the tests of share groups: one node, and its clients' requests."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred, maybeDeferred

@@ -1,7 +1,5 @@
 """Writes of a share partition's state that arrive after a later one, reach the limit of a field, or fail."""
 
-from __future__ import annotations
-
 from nebula.broker.coordinators.share_states import ShareStateShard
 from nebula.broker.queues.partition_manager import UNWRITABLE_AFTER_S, UNWRITABLE_REPORTED_S
 from nebula.cluster.shares import RecordState, ShareRefused, StoredSpan

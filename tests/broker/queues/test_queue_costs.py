@@ -1,7 +1,5 @@
 """The wake-ups, reads, commits and peer calls that a queue's job costs, and the rules that keep the savings safe."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Queues in simulated worlds of whole nodes: share groups whose workers give up in the middle, under all faults."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.cluster.world import WholeWorld

@@ -1,7 +1,5 @@
 """Share groups as queues of jobs: deadly records, delays, where a group begins, and the cluster's defaults."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """A worker reclaims its running jobs: at a new leader, in a new session, and after its leader has stood still."""
 
-from __future__ import annotations
-
 from nebula.broker.kafka.shares.share_fetch import WITH_OTHERS
 from nebula.broker.queues.led_partition import LATE_ACCEPT_S
 from nebula.cluster.shares.records import ShareKey

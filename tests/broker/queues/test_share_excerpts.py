@@ -1,7 +1,5 @@
 """The bytes that a member gets for a part of a batch."""
 
-from __future__ import annotations
-
 from random import Random
 
 from nebula.broker.queues import excerpts as share_excerpts

@@ -1,7 +1,5 @@
 """The calls of share groups (KIP-932): members that read a partition together."""
 
-from __future__ import annotations
-
 from random import Random
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Share groups on logs that do not only grow: with transactions, and with records that are deleted."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from nebula.broker.queues import delivery as share_delivery

@@ -1,7 +1,5 @@
 """Notices from the coordinator of a share partition's state to the partition's leader."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred, fail

@@ -1,7 +1,5 @@
 """The short paths of share groups, compared with the general path on generated histories."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from contextlib import ExitStack

@@ -1,7 +1,5 @@
 """The pace at which followers that are behind get committed records."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from twisted.internet.task import Clock

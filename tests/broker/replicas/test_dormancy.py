@@ -1,7 +1,5 @@
 """Groups in which nothing happens: they fall asleep together, cost nothing, and wake for whatever happens."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Callable

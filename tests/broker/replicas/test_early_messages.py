@@ -1,7 +1,5 @@
 """Messages that come before their group: kept within bytes, whatever peers send."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.replicas.early_messages import BYTES, GROUPS, MESSAGES, EarlyMessages

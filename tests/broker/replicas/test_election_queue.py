@@ -1,7 +1,5 @@
 """Many sleeping groups lose their leaders at once, or have none yet: how much is done for it, counted in messages."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control import replica_mover

@@ -1,7 +1,5 @@
 """Whole nodes whose records go by the fast path, and the moments at which the fast path must not go on."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """The files of closed replicas go some at a time."""
 
-from __future__ import annotations
-
 import gc
 import weakref
 

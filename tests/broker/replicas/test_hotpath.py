@@ -1,8 +1,6 @@
 """A publish through a leader of three, without sockets:
 what is copied, what is counted, and what the short way leaves."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Callable, Sequence
 from typing import Any

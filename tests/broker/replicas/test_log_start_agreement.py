@@ -1,7 +1,5 @@
 """Answers to deletions: where the log begins for good."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """min.insync.replicas above a majority: the answer waits, the commit does not (acknowledgement rule 3)."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """A leader that is deposed in the middle of a turn, and a disk whose word comes when the log is another one."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.logger import capturedLogs

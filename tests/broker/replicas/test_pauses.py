@@ -1,7 +1,5 @@
 """A node that did not run for a while, and a leader that was just elected: what they may answer (scenarios 32, 33)."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Presence: which nodes are there, by what they say, by their connections, and by gossip."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.replicas.environment import counts_as_member

@@ -1,7 +1,5 @@
 """Replicas that were given up for damage come back by themselves."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from twisted.internet.task import Clock

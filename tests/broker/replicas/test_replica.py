@@ -1,7 +1,5 @@
 """A partition over a simulated disk, with its drain, alone: what a damaged one costs, and what a start reads."""
 
-from __future__ import annotations
-
 import contextlib
 import errno
 import random

@@ -1,8 +1,6 @@
 """Producers that a replica remembers: forgotten in time on every replica, also in what is saved,
 and bounded over a node."""
 
-from __future__ import annotations
-
 from twisted.internet.task import Clock
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """Appends and acknowledgements of one replica in a healthy group."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Publishes that Python handles: each is answered once, whatever happens in the same turn."""
 
-from __future__ import annotations
-
 import tempfile
 from typing import Any
 

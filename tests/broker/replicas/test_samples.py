@@ -1,7 +1,5 @@
 """The metrics of replicas."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.replicas.samples import ReplicaSamples

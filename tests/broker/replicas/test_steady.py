@@ -1,8 +1,6 @@
 """Steady groups: they stay dormant while records flow, and still notice every fault.
 The rules are those of `broker/replicas/steady.py`."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """The work of whole nodes under steady traffic on many partitions, counted (hot path rule 4)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Transactions in one partition: what readers get of them, what survives restarts, and what a truncation takes back."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred

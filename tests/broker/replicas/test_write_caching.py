@@ -1,7 +1,5 @@
 """write.caching: acknowledged from the page cache, on disk a little later, and as durable as said."""
 
-from __future__ import annotations
-
 import errno
 import random
 from typing import Any

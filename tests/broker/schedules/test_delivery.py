@@ -1,7 +1,5 @@
 """The delivery of scheduled records on a single node, whose time the test controls."""
 
-from __future__ import annotations
-
 import random
 from base64 import b64encode
 from unittest.mock import Mock

@@ -1,7 +1,5 @@
 """The index of pending schedules."""
 
-from __future__ import annotations
-
 import random
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The limit of pending schedules, on a single node whose time the test controls."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from unittest.mock import Mock
 

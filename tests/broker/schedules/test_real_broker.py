@@ -1,7 +1,5 @@
 """Scheduled records on a real broker: during backups and restores, in mirrors, and when they are late."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from contextlib import closing

@@ -1,7 +1,5 @@
 """Recurring schedules on a single node, whose time the test controls."""
 
-from __future__ import annotations
-
 from nebula.broker.schedules import scheduler
 from nebula.cluster.configs import RESTORING, UNRECONCILED
 from nebula.records.record import build_batch

@@ -3,8 +3,6 @@
 `NEBULA_RECURRING_RULES` and `NEBULA_RECURRING_DAYS` set the size of the simulated year.
 """
 
-from __future__ import annotations
-
 import os
 import random
 from collections import defaultdict

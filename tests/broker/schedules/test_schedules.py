@@ -1,7 +1,5 @@
 """Scheduled records on real nodes: permissions, invalid input, monitoring, backups and mirrors."""
 
-from __future__ import annotations
-
 import json
 import time
 from base64 import b64encode

@@ -1,7 +1,5 @@
 """Scheduled records on simulated nodes: never early, and once each while nodes fail."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.process.clock import pause

@@ -1,7 +1,5 @@
 """Listing, running and discarding waiting retries on a single node, whose time the test controls."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 
 from nebula import native

@@ -1,7 +1,5 @@
 """A single node with tiered storage in a `MemoryBucket`."""
 
-from __future__ import annotations
-
 import random
 from types import SimpleNamespace
 

@@ -1,7 +1,5 @@
 """Reading records that are only in the bucket, reporting those that are lost, and giving them up."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 from twisted.logger import capturedLogs, formatEvent
 

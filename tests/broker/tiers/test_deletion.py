@@ -1,7 +1,5 @@
 """The conditions for deleting objects from the bucket."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred, succeed
 
 from nebula.broker.replicas.environment import CONTROLLER

@@ -1,7 +1,5 @@
 """The grace period and the lease for deleting objects, in scenes with a simulated bucket."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 from nebula.broker.tiers import deleted_topics, lease, service

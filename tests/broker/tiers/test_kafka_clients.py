@@ -1,7 +1,5 @@
 """Records in tiered storage, read by Kafka's own clients from real nodes with a real object store."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

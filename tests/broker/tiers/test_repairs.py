@@ -1,7 +1,5 @@
 """Tiered storage with an operator's mistakes and with lost objects, in scenes of whole nodes."""
 
-from __future__ import annotations
-
 import json
 import random
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Tiered storage in scenes of whole nodes with a simulated bucket."""
 
-from __future__ import annotations
-
 import base64
 import contextlib
 import itertools

@@ -1,7 +1,5 @@
 """Tiered storage on simulated nodes: a store that hangs under many partitions, and a whole world."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control import assigned_replicas

@@ -1,7 +1,5 @@
 """Tiered storage in simulated worlds, in which the nodes and the store fail at once."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase

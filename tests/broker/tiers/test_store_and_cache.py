@@ -1,7 +1,5 @@
 """The queues of requests to the bucket, and the cache of downloaded objects."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """A node uses only the store that the cluster has recorded."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import fail
 
 from nebula.broker.tiers.calls import check_tier_store

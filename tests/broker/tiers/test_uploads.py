@@ -1,7 +1,5 @@
 """Uploads of records, schemas and positions, and the deletion of local files after them."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from unittest import mock
 

@@ -7,8 +7,6 @@ or that loses its name, to another or for good ("move .cleaned"); the node dies 
 python's, with -c: it runs in this process.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """A single node with a wall clock and with log maintenance, all under a test's control."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import maybeDeferred
 from twisted.python.failure import Failure
 

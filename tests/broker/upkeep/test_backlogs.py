@@ -1,7 +1,5 @@
 """Which backlogs of background work are a health problem."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.upkeep.backlogs import BACKLOGS, Backlogs

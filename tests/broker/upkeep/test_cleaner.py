@@ -1,7 +1,5 @@
 """The cleaner on one node: a log's start moves, files go a few at a time, producers are not forgotten."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """Which logs are compacted, and when."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

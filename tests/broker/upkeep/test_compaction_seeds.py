@@ -1,7 +1,5 @@
 """Simulated clusters whose logs are compacted all the time, by nodes that die between two of their steps."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.partition.compaction import CompactedWorld

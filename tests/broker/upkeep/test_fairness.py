@@ -1,7 +1,5 @@
 """Background work keeps up, and no log waits for the long work of another."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.upkeep import compaction

@@ -1,7 +1,5 @@
 """kill -9 in the middle of compaction passes, before each of their steps on disk."""
 
-from __future__ import annotations
-
 import os
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Simulated clusters whose logs lose their beginnings all the time."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.partition.world import World

@@ -1,7 +1,5 @@
 """The periodic rounds of a node: which logs are trimmed and compacted, and when."""
 
-from __future__ import annotations
-
 import errno
 from unittest import mock
 

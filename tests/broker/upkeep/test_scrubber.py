@@ -1,7 +1,5 @@
 """The scrubber: every byte is read now and then, slowly, and rot is told of."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.upkeep import scrubber

@@ -1,7 +1,5 @@
 """Compaction of a replica whose topic has transactions, over passes and crashes."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase

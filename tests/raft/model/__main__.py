@@ -1,7 +1,5 @@
 """The command: explore scenarios, and print their numbers of states or a counterexample."""
 
-from __future__ import annotations
-
 import argparse
 import sys
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The bounds of a search, and the commands that they allow a node."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 

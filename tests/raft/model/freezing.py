@@ -4,8 +4,6 @@ Every attribute is included, whatever its name.
 So a new field of Raft is part of the model's state without a change here.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from enum import Enum
 from functools import cache

@@ -3,8 +3,6 @@
 A group has far more states than its nodes, so nearly every step of the search is a lookup in these tables.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from nebula.model import NotLeading

@@ -4,8 +4,6 @@ The methods that begin with `do_` are the commands of the same names in `tests/r
 without the node's own name.
 """
 
-from __future__ import annotations
-
 from itertools import pairwise
 from math import inf
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The safety properties that hold between the nodes, in every state (figure 3 of the Raft paper, and docs/rules.md)."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from itertools import combinations
 from typing import NamedTuple

@@ -1,8 +1,6 @@
 """The scenarios. Each keeps the faults that concern one group of rules,
 because all faults together have too many states."""
 
-from __future__ import annotations
-
 from tests.raft.model.bounds import Scenario
 
 NO_REPLICATION = ("Append", "Heartbeat")

@@ -1,7 +1,5 @@
 """Visits every state of a scenario, in the order of the number of commands that lead to it."""
 
-from __future__ import annotations
-
 import gc
 from collections import deque
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Writes a history of the model as a script for `tests/raft/script.py`."""
 
-from __future__ import annotations
-
 import textwrap
 from collections import defaultdict
 from collections.abc import Iterator

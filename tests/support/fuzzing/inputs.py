@@ -1,7 +1,5 @@
 """The definition of a parser, and mutations of valid inputs, which get further into a parser than random bytes."""
 
-from __future__ import annotations
-
 import random
 import struct
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The parsers of the node's journal, which a crash or bit rot may have left in any state."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from crc32c import crc32c

@@ -1,7 +1,5 @@
 """Parsers of authentication tokens, sealed datagrams, consumers' subscriptions, and browsers' requests."""
 
-from __future__ import annotations
-
 import json
 import random
 import time

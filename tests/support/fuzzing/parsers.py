@@ -1,7 +1,5 @@
 """All parsers that untrusted or corrupt bytes reach, by name."""
 
-from __future__ import annotations
-
 from tests.support.fuzzing.journal import JOURNAL
 from tests.support.fuzzing.logins import LOGINS
 from tests.support.fuzzing.schemas import SCHEMAS

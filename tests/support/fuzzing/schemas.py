@@ -1,7 +1,5 @@
 """Untrusted input for the schema registry, as records over HTTP, and as values that name a schema."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 

@@ -1,7 +1,5 @@
 """Whole requests to an open node, because a well-formed request may still be invalid for its handler."""
 
-from __future__ import annotations
-
 import struct
 
 from twisted.internet.error import ConnectionDone

@@ -1,7 +1,5 @@
 """Whole unauthenticated requests to a node's HTTP site, like those of browsers, probes and scrapers."""
 
-from __future__ import annotations
-
 from twisted.internet.address import IPv4Address
 from twisted.internet.error import ConnectionDone
 from twisted.internet.testing import MemoryReactorClock

@@ -1,7 +1,5 @@
 """Parsers of clients' frames, records and compressed data, and of messages between nodes."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

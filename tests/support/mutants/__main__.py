@@ -1,7 +1,5 @@
 """The command: are the mutants caught, and by what?"""
 
-from __future__ import annotations
-
 import argparse
 import sys
 import time

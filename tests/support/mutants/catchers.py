@@ -3,8 +3,6 @@
 A catcher has caught a mutant only if it exists, fails with the mutant, and passes without it.
 """
 
-from __future__ import annotations
-
 import gc
 import re
 from abc import ABC, abstractmethod

@@ -1,8 +1,6 @@
 """Mutants of the rules by which transactions and queues save work,
 and by which late or early requests change nothing."""
 
-from __future__ import annotations
-
 from nebula.broker.coordinators.share_states import ShareStateShard
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
 from nebula.broker.coordinators.transaction_markers import MarkerWriter

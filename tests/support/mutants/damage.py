@@ -1,7 +1,5 @@
 """Mutants of durability rules 11 to 14: verified reads, read errors, forgotten acknowledgements and forgotten votes."""
 
-from __future__ import annotations
-
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.raft.election import LeaderElector

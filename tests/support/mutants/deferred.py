@@ -1,7 +1,5 @@
 """Mutants of the batches that the fast path defers to the drain's frames (`native/src/deferred.c`)."""
 
-from __future__ import annotations
-
 from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.replicas.attached_replicas import AttachedReplicas
 from nebula.broker.replicas.drain import Drain

@@ -1,7 +1,5 @@
 """Mutants of the fitness table: one for each row, and for each rule of the handover and of the link monitor."""
 
-from __future__ import annotations
-
 from nebula.broker.control.view import ClusterView, UnreachableNodes
 from nebula.broker.disk.data_directory import DataDirectory
 from nebula.broker.disk.probe import DiskProbe

@@ -1,7 +1,5 @@
 """Mutants of the node's journal: at least one for each rule of `nebula/storage/journal.py`, by its number."""
 
-from __future__ import annotations
-
 from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.storage import journal_format, journal_replay

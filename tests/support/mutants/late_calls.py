@@ -1,7 +1,5 @@
 """Mutants of the checks that make late and repeated calls harmless (call rules 1 to 3)."""
 
-from __future__ import annotations
-
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.membership import ClusterMembership
 from nebula.broker.control.view import ClusterView

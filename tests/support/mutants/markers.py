@@ -1,7 +1,5 @@
 """Mutants of membership changes in term markers (membership rule 4)."""
 
-from __future__ import annotations
-
 from nebula.broker.control.lone_replicas import LoneReplicas
 from nebula.broker.control.replica_mover import ReplicaMover
 from nebula.broker.replicas.dormancy import Dormancy

@@ -1,7 +1,5 @@
 """Breaks one line of the product for a while."""
 
-from __future__ import annotations
-
 import builtins
 import dis
 import inspect

@@ -1,7 +1,5 @@
 """Mutants of the rules that keep background work from delaying acknowledgements."""
 
-from __future__ import annotations
-
 from nebula.broker.kafka.apis.fetch import FetchAttempts
 from nebula.broker.network.link_monitor import LinkMonitor
 from nebula.broker.replicas.catch_up import CatchUpPacer

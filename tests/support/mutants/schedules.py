@@ -1,7 +1,5 @@
 """Mutants of scheduled records: their permissions, their delivery, and their copies."""
 
-from __future__ import annotations
-
 from nebula.backup import schedule_cut
 from nebula.broker.schedules.index import ScheduleIndex
 from nebula.broker.schedules.scheduler import Scheduler

@@ -1,7 +1,5 @@
 """Mutants of the rules that keep clients going, and reports true, during a partial failure."""
 
-from __future__ import annotations
-
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.leader_announcements import LeaderAnnouncements
 from nebula.broker.health.monitoring.node_report import NodeReporter

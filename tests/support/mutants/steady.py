@@ -1,7 +1,5 @@
 """Mutants of steady groups: at least one for each rule of `broker/replicas/steady.py`."""
 
-from __future__ import annotations
-
 from nebula.broker.control.replica_mover import ReplicaMover
 from nebula.broker.replicas.dormancy import Dormancy
 from nebula.broker.replicas.drain import Drain

@@ -1,7 +1,5 @@
 """Mutants of the batches that Python submits to the fast path (invariant 8 of `native/src/fast_path.h`)."""
 
-from __future__ import annotations
-
 from nebula.broker.replicas.attached_replicas import AttachedReplicas
 from nebula.broker.replicas.drain import Drain
 from tests.support.mutants.catchers import Test

@@ -1,7 +1,5 @@
 """The table of all mutants, with the rule that each breaks, its location, and the tests that must catch it."""
 
-from __future__ import annotations
-
 from nebula.broker.control import assigned_replicas, lone_replicas
 from nebula.broker.control.assigned_replicas import AssignedReplicas
 from nebula.broker.control.cluster_formation import decide_formation

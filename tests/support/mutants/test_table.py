@@ -1,7 +1,5 @@
 """The table of mutants is in order. `tests.system.test_mutants` shows that each one is caught."""
 
-from __future__ import annotations
-
 import gc
 import os
 import re

@@ -1,7 +1,5 @@
 """Mutants of the tier rules."""
 
-from __future__ import annotations
-
 from nebula.broker.tiers.cache import ObjectCache
 from nebula.broker.tiers.health import TierHealth
 from nebula.broker.tiers.partition import TieredPartition

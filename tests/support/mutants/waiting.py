@@ -1,7 +1,5 @@
 """Mutants of the rules for waiting requests: their outcomes, and what they wait for."""
 
-from __future__ import annotations
-
 from nebula.broker.kafka.apis.produce import ProduceApi
 from nebula.broker.kafka.client_sockets import ClientSockets
 from nebula.broker.kafka.server import ClientProtocol

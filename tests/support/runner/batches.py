@@ -3,8 +3,6 @@
 A batch has one tier. In the quick tier it is a folder. In the others it is a module, whose tests can share a cluster.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import NamedTuple

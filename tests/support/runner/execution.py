@@ -3,8 +3,6 @@
 A folder keeps each batch's output and result, so that a later run can leave out those that passed.
 """
 
-from __future__ import annotations
-
 import faulthandler
 import hashlib
 import json

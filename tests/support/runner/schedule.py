@@ -4,8 +4,6 @@ Simulations run first, one on each core. Batches with deadlines follow, and neve
 begin with the longest, so that no core is idle at the end.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable
 
 from tests.support.runner.batches import Batch

@@ -1,7 +1,5 @@
 """python -m tests.support.simulator SEED [KIND]: one simulated world, of whole nodes unless another kind is named."""
 
-from __future__ import annotations
-
 import argparse
 
 from tests.support.simulator.kinds import WORLDS

@@ -3,8 +3,6 @@
 Every part is the production's. Time, the ends of turns, sockets and other nodes are the test's.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Calls between nodes that a test answers itself."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any

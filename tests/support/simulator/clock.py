@@ -1,7 +1,5 @@
 """The simulator's clock: a heap of events. `task.Clock` sorts all of them on every call, which is too slow here."""
 
-from __future__ import annotations
-
 import heapq
 from collections.abc import Callable
 

@@ -4,8 +4,6 @@ It leaves out only what no node can tell from a torn write (durability rule 4):
 a flipped bit in the journal's last frame, and a flipped bit or a truncation in a segment after its mark.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Mapping
 from os.path import basename, dirname

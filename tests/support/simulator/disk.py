@@ -4,8 +4,6 @@ It promises no more than the protocol does: `makedirs` and `replace_file` make o
 and a rename is not atomic. A new file gets its missing directories, so that a test need not create them.
 """
 
-from __future__ import annotations
-
 import errno
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager

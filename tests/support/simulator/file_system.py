@@ -12,8 +12,6 @@ The model has two interfaces: `SimulatedDisk` is the storage layer's `Disk`,
 and `SimulatedFiles` has the system calls of a whole node.
 """
 
-from __future__ import annotations
-
 import errno
 import os
 import random

@@ -1,8 +1,6 @@
 """ManualHost: one node's replicas, controlled by a test.
 The test ends each turn, and sees the messages to other nodes."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """The invariants between the replicas of one Raft group, which are checked after every event of a simulation."""
 
-from __future__ import annotations
-
 from nebula.model import InvariantBroken, NodeName, Offset, Position
 from nebula.raft import RaftNode
 from nebula.raft.invariants import SeenState, check_state, check_step

@@ -1,8 +1,6 @@
 """The node's journal in simulated worlds: settings that make every step of it frequent,
 and a look at what a power cut leaves of it."""
 
-from __future__ import annotations
-
 import random
 
 from nebula.model import GroupID

@@ -1,7 +1,5 @@
 """The kinds of simulated worlds, by name. Each makes a world from a seed, and `run` plays it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Finds the marks of rare branches in the product's source (`nebula/rare_branches.py`)."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """The threads of a node, in the hand of a test: what they do is done in place, at once or when the test says so."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import fields, is_dataclass
 from functools import partial

@@ -1,7 +1,5 @@
 """The benchmark against other systems produces figures, and its load generator rejects wrong responses."""
 
-from __future__ import annotations
-
 import contextlib
 import socket
 import struct

@@ -1,7 +1,5 @@
 """The benchmark of a grown cluster, at a tiny scale."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

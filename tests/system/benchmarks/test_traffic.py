@@ -1,8 +1,6 @@
 """Keyed records on many partitions with a consumer group:
 the benchmark of record, and the work that real nodes do for it."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

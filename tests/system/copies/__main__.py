@@ -3,8 +3,6 @@
 A failure is printed with its steps, and the other seeds go on. The exit status is then 1.
 """
 
-from __future__ import annotations
-
 import argparse
 import itertools
 import random

@@ -1,7 +1,5 @@
 """The contents of a cluster as its applications see them, and the differences between a source and a copy."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The state machines. In each step, applications make a few changes, and then an operator runs commands."""
 
-from __future__ import annotations
-
 import json
 import re
 from contextlib import suppress

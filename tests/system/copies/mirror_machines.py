@@ -1,7 +1,5 @@
 """The state machines of mirrors."""
 
-from __future__ import annotations
-
 import re
 import signal
 from collections.abc import Iterator

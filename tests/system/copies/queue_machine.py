@@ -1,7 +1,5 @@
 """The state machine of a queue with waiting retries, which moves from cluster to cluster."""
 
-from __future__ import annotations
-
 import threading
 from contextlib import nullcontext
 

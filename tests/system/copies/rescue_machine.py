@@ -1,7 +1,5 @@
 """The state machine of `nebula log rescue`. Records get new offsets, so it compares their sequences."""
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

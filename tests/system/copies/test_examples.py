@@ -1,7 +1,5 @@
 """Single examples of the state machines with their exact results, and the cases that the machines do not draw."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

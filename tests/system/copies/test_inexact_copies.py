@@ -1,7 +1,5 @@
 """Single examples in which the source changes its compaction, or has transactions in progress, while it is copied."""
 
-from __future__ import annotations
-
 from tests.system.copies import test_examples
 from tests.system.copies.machines import Backups
 from tests.system.copies.mirror_machines import HISTORIES, LASTING_CHANGES, Failovers

@@ -1,8 +1,6 @@
 """A registry and its restored copy both change, and a rescue appends the source's records to the copy's.
 The registry's API judges the result."""
 
-from __future__ import annotations
-
 import itertools
 import json
 

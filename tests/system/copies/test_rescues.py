@@ -1,7 +1,5 @@
 """Examples of `Rescues`: the cases that its rule has found, and a few seeded ones."""
 
-from __future__ import annotations
-
 import json
 
 from nebula.backup.schema_ids import reserve_schema_ids

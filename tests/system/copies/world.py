@@ -1,7 +1,5 @@
 """Clusters of one node in this process, a bucket in memory, and the changes that applications make."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import math

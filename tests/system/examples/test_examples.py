@@ -1,7 +1,5 @@
 """The five examples, run as a user runs them, against real nodes."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

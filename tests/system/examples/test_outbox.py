@@ -1,7 +1,5 @@
 """The outbox example, with a real PostgreSQL and with relays as processes."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The example service: its own tests pass, and under uvicorn it stops cleanly on SIGTERM."""
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

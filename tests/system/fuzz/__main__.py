@@ -1,7 +1,5 @@
 """Feeds hostile bytes to each parser of untrusted input in turn, and prints each input that fails."""
 
-from __future__ import annotations
-
 import argparse
 import os
 import tempfile

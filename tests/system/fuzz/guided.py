@@ -4,8 +4,6 @@ Guided, it keeps the inputs that reach new lines of code, and changes them furth
 Counting lines takes most of the time. So most inputs are swift: made from the same ones, with nothing counted.
 """
 
-from __future__ import annotations
-
 import gc
 import hashlib
 import os

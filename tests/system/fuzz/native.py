@@ -6,8 +6,6 @@ The memory of each input ends where the input does,
 so an extension that was compiled with AddressSanitizer cannot read on unnoticed.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 from array import array

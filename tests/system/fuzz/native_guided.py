@@ -6,8 +6,6 @@
 The first byte of an input chooses the parser.
 """
 
-from __future__ import annotations
-
 import random
 import sys
 from pathlib import Path

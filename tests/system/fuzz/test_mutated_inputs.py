@@ -1,7 +1,5 @@
 """A short fuzzing run of every parser of untrusted input. `python -m tests.system.fuzz` is the long run."""
 
-from __future__ import annotations
-
 import random
 import tracemalloc
 

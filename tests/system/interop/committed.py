@@ -1,7 +1,5 @@
 """Reads a topic's committed records with librdkafka."""
 
-from __future__ import annotations
-
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
 from nebula.testing.processes import eventually

@@ -1,7 +1,5 @@
 """A worker of Kafka Connect, distributed, that promises exactly-once for sources; and our source of lines."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

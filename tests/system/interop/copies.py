@@ -3,8 +3,6 @@
 python -m tests.system.interop.copies [--records N] [spring] [flink]
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

@@ -7,8 +7,6 @@ One cluster of three nodes serves all runs. A run has topics of its own, and its
 results. The topics of a run with a fault stay, for `nebula log`; the first line says where.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import shutil

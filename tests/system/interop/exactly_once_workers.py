@@ -7,8 +7,6 @@ and how many results that transaction has. So a judge can tell what was lost, do
 A worker gives up every tenth transaction on purpose. After any error it begins anew, as the same producer.
 """
 
-from __future__ import annotations
-
 import asyncio
 import os
 import signal

@@ -1,7 +1,5 @@
 """The programs in `go`, which use franz-go and Sarama. Go fetches both libraries, and compiles them on first use."""
 
-from __future__ import annotations
-
 import fcntl
 import tempfile
 from functools import cache

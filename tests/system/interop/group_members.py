@@ -1,7 +1,5 @@
 """Members of consumer groups in separate processes, for every client: their assignments, and faults to inject."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Scenarios of consumer groups for Kafka and Nebula, which record each response with numbered members."""
 
-from __future__ import annotations
-
 import struct
 import time
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The authentication settings of Kafka's Java client: the files that its tools take as ``--command-config``."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 SECURITY = "org.apache.kafka.common.security"

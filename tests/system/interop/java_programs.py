@@ -1,7 +1,5 @@
 """Our own Java programs in the folder `java`, each compiled once for this machine against the jars of Kafka's tools."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 from collections.abc import Callable

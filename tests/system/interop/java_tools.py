@@ -1,7 +1,5 @@
 """Kafka's own command line tools: their jars, fetched by Maven once for this machine, and how to run one."""
 
-from __future__ import annotations
-
 import atexit
 import fcntl
 import os

@@ -1,7 +1,5 @@
 """A real Apache Kafka broker (KRaft, one node), as the reference for responses."""
 
-from __future__ import annotations
-
 import atexit
 import glob
 import os

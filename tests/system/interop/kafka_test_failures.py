@@ -1,7 +1,5 @@
 """The tests of Apache Kafka that Nebula fails, and why."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

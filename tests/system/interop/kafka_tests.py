@@ -4,8 +4,6 @@ The tests come from Kafka's test jars, and `java/KafkaTests.java` stands in for 
 They cannot share nodes, because they all use the same names of topics and groups.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import socket

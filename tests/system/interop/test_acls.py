@@ -1,7 +1,5 @@
 """Rights, as clients and administrators' tools meet them, on one node that wants logins."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 from typing import Any

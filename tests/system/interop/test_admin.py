@@ -1,7 +1,5 @@
 """The admin APIs, through each Python client and as raw requests, on three nodes and a fourth."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

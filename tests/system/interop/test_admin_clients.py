@@ -1,7 +1,5 @@
 """Administration scenarios with every client that has an admin API. A class for each client adapts its calls."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable, Coroutine
 from typing import Any

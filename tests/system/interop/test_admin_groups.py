@@ -1,7 +1,5 @@
 """The remaining calls of each Python admin client: groups, offsets, producers, and unsupported APIs."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Kafka's own administration tools, on three nodes and a fourth."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

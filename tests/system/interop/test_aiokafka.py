@@ -1,7 +1,5 @@
 """aiokafka, unmodified, against real nodes: the client with the oldest versions of the calls."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Coroutine

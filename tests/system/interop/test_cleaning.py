@@ -1,7 +1,5 @@
 """Ordinary clients on three real nodes, while the beginning of a log is deleted."""
 
-from __future__ import annotations
-
 import json
 import os
 import time

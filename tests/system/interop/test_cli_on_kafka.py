@@ -1,7 +1,5 @@
 """The `nebula` command against Apache Kafka: common APIs work, and features that only Nebula has give a clear error."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from twisted.trial.unittest import SynchronousTestCase

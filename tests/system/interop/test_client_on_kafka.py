@@ -1,7 +1,5 @@
 """Both Python clients against Apache Kafka, also in groups that they share with other clients."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kafka import KafkaConsumer

@@ -1,7 +1,5 @@
 """Kafka's clients, unmodified, against three real nodes."""
 
-from __future__ import annotations
-
 import asyncio
 import subprocess
 import time

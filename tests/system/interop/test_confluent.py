@@ -1,7 +1,5 @@
 """confluent-kafka (librdkafka), unmodified, against real nodes."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

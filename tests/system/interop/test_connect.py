@@ -1,8 +1,6 @@
 """Kafka Connect with `exactly.once.source.support=enabled`,
 while its worker and the node that coordinates its transactions are killed."""
 
-from __future__ import annotations
-
 import os
 import signal
 

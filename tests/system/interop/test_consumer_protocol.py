@@ -1,7 +1,5 @@
 """librdkafka's consumers with `group.protocol=consumer` (KIP-848), as Kafka's clients advise, against real nodes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from confluent_kafka import Consumer, Producer

@@ -1,7 +1,5 @@
 """Nebula and Apache Kafka give equal responses to equal requests, except for the listed differences."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 from typing import Any

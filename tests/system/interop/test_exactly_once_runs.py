@@ -1,8 +1,6 @@
 """Two runs of `exactly_once_runs`: programs that read, transform and write with exactly-once are
 killed, and nodes too."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.processes import ProcessCluster

@@ -1,8 +1,6 @@
 """A fenced producer stays fenced with every client (transaction rule 1),
 even if its successor never repeats its request."""
 
-from __future__ import annotations
-
 import subprocess
 
 from confluent_kafka import KafkaException, Producer

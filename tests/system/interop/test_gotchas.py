@@ -3,8 +3,6 @@
 `gotchas.md` has the table from number to test; the last test here keeps the two together.
 """
 
-from __future__ import annotations
-
 import re
 import socket
 import struct

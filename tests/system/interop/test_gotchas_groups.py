@@ -1,7 +1,5 @@
 """The numbered traps of the protocol that are about consumer groups and tools, against three real nodes."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Groups of processes of every client, also mixed: they share partitions, and take over those of dead members."""
 
-from __future__ import annotations
-
 from confluent_kafka import Consumer, Producer, TopicPartition
 from twisted.trial.unittest import SynchronousTestCase
 

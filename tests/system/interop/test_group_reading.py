@@ -1,7 +1,5 @@
 """A member between rebalances, with librdkafka and kafka-python: pause, seek, commit, time lookups and lag."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Consumer group scenarios give equal responses on Nebula and Apache Kafka, except for the listed differences."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Kafka's own tools on consumer groups: kafka-consumer-groups in all its ways, and kafka-get-offsets."""
 
-from __future__ import annotations
-
 from confluent_kafka import Producer
 from twisted.trial.unittest import SynchronousTestCase
 

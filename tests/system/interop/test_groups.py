@@ -1,7 +1,5 @@
 """Consumer groups with clients nobody here wrote, against three real nodes."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from typing import Any

@@ -1,7 +1,5 @@
 """The folder of Kafka's jars."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Kafka's Java clients, through Kafka's own command line tools, against real nodes."""
 
-from __future__ import annotations
-
 import json
 import re
 

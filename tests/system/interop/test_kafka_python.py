@@ -1,7 +1,5 @@
 """kafka-python, unmodified, against real nodes."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition

@@ -1,7 +1,5 @@
 """Nebula passes Apache Kafka's own request tests, except those in `kafka_test_failures`."""
 
-from __future__ import annotations
-
 import os
 import re
 

@@ -1,7 +1,5 @@
 """kafkajs, the most used client of Node.js, unmodified, against real nodes."""
 
-from __future__ import annotations
-
 import json
 import os
 from pathlib import Path

@@ -1,7 +1,5 @@
 """kcat (an older librdkafka), unmodified, against real nodes."""
 
-from __future__ import annotations
-
 import json
 
 from twisted.trial.unittest import SynchronousTestCase

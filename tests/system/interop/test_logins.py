@@ -1,7 +1,5 @@
 """Java and Node.js log in, and Kafka's own tools manage the users."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

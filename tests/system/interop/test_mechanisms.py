@@ -1,7 +1,5 @@
 """Each library logs in by every mechanism that it has, and again when its session ends."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import os

@@ -1,7 +1,5 @@
 """Nebula's schemas against the definitions of the messages in the jar of Kafka's client."""
 
-from __future__ import annotations
-
 import json
 import re
 import zipfile

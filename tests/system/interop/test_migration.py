@@ -1,7 +1,5 @@
 """The manual's "Move from Kafka", with its commands as printed, from a real Apache Kafka."""
 
-from __future__ import annotations
-
 import contextlib
 from contextlib import closing
 from pathlib import Path

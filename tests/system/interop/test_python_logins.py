@@ -1,7 +1,5 @@
 """Clients log in, each in its own way, to one node that wants it."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re

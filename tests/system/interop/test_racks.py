@@ -1,7 +1,5 @@
 """Consumers that name their rack (client.rack) read from the node there, in clusters of nodes that name theirs."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from confluent_kafka import Consumer, TopicPartition

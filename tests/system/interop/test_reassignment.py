@@ -1,7 +1,5 @@
 """A differential test of a reassignment as clients see it, with Apache Kafka and with Nebula."""
 
-from __future__ import annotations
-
 from contextlib import closing
 
 from confluent_kafka import Consumer, Producer

@@ -1,7 +1,5 @@
 """Three nodes that were started together with one secret, with authenticated and unauthenticated clients."""
 
-from __future__ import annotations
-
 import os
 import socket
 from typing import Any

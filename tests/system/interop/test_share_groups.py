@@ -1,7 +1,5 @@
 """Share groups with Kafka's own consumers: a queue whose workers, and one of whose nodes, die."""
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,7 +1,5 @@
 """Spring Kafka with its default settings, while each node is killed in turn. `copies` runs more records, and Flink."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.system.interop.copies import Copied, copy

@@ -1,8 +1,6 @@
 """Kafka Streams with `group.protocol=streams` and `exactly_once_v2`,
 while its instances and the node that coordinates them are killed."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from collections import defaultdict

@@ -1,7 +1,5 @@
 """The output of Kafka's tools and admin clients: topics, disks, features, endpoints, versions and producers."""
 
-from __future__ import annotations
-
 import json
 import re
 

@@ -7,8 +7,6 @@ python -m tests.system.judge 17 FILE             a seed, or a written program
 python -m tests.system.judge 17 --keep NAME      keep its shortest program as a case, which test_judge.py plays
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import itertools

@@ -14,8 +14,6 @@ and `seen` or `error`. The drivers know only these orders, on partition 0, and t
 | work | group, last, hows, fails, limit, hold: see `client_work` | [offset, deliveries] of each job, then refusals |
 """
 
-from __future__ import annotations
-
 import asyncio
 import json
 import sys

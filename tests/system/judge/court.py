@@ -1,7 +1,5 @@
 """Runs many programs concurrently against both brokers, and repeats and shrinks those whose results differ."""
 
-from __future__ import annotations
-
 import ast
 import asyncio
 import hashlib

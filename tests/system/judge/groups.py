@@ -4,8 +4,6 @@ Which member gets which partition is a broker's own choice.
 So a program sees what is read, whether twice, and how evenly.
 """
 
-from __future__ import annotations
-
 import asyncio
 import secrets
 import struct

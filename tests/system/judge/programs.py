@@ -4,8 +4,6 @@ A program is written as Python calls, one step a line. Its steps come from a few
 each theme knows what its users do, not where faults are. Any step may come several times in a row.
 """
 
-from __future__ import annotations
-
 import ast
 import inspect
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """The driver for librdkafka, kafka-python and our own client. `clients.py` says what its orders mean."""
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """Steps of queues (share groups): workers take records, and accept, release, reject, keep or forget them."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ A producer's name says what it is: those that begin with "i" are idempotent only
 and of the others the first letter is the transactional id. So "x2" takes over from "x1".
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any

@@ -1,8 +1,6 @@
 """One play of a program against one broker: its connections, its names,
 and answers in a form that two brokers can agree on."""
 
-from __future__ import annotations
-
 import asyncio
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """Producers with acks=0 that close right after a flush, against Apache Kafka and Nebula, with and without TLS."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from confluent_kafka import Consumer, Producer, TopicPartition

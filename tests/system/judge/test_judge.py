@@ -1,8 +1,6 @@
 """Fixed seeds and the kept programs, against one Apache Kafka and one Nebula;
 and whether the judge would notice a fault."""
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import socket

@@ -1,7 +1,5 @@
 """Steps of an operator: topics, configs, features, quotas, and the broker's restart."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Mapping, Sequence
 from typing import Any

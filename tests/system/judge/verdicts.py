@@ -1,7 +1,5 @@
 """Finds the differences between two plays of a program, and the row of `nebula.wire.differences` that explains each."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Callable, Iterator

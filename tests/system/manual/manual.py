@@ -20,8 +20,6 @@ tier is typed by CI itself (`.ci/run`), and an installation that an earlier page
 is typed as it stands.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import shlex

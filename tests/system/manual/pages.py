@@ -1,7 +1,5 @@
 """The pages of the manual, as its site shows them."""
 
-from __future__ import annotations
-
 from functools import cache
 from pathlib import Path
 

@@ -10,8 +10,6 @@
 Each has the user of its name. Any exception counts as a failure, except those after which the manual says to continue.
 """
 
-from __future__ import annotations
-
 import ssl
 import threading
 import time

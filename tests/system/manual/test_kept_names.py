@@ -3,8 +3,6 @@
 The manual defines what stays compatible, so a deleted sentence could delete a promise.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from pathlib import Path

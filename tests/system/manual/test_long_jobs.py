@@ -1,7 +1,5 @@
 """The application of docs/long-jobs.md, and its test."""
 
-from __future__ import annotations
-
 import re
 import signal
 import subprocess

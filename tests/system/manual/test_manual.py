@@ -1,8 +1,6 @@
 """The manual builds, and every block of every page works.
 `tests/system/manual/manual.py` describes how they are run."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Iterable

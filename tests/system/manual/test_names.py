@@ -1,7 +1,5 @@
 """Every command, flag, setting, metric and error code that a page of the manual names exists."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import fields

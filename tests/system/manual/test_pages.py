@@ -1,7 +1,5 @@
 """The manual can be read on a Git host as it is committed, without building it."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from functools import cache

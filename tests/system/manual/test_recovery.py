@@ -1,8 +1,6 @@
 """The runbooks for a lost disk, a lost majority, restores, an upgrade and its way back, as printed.
 `doctor` follows each."""
 
-from __future__ import annotations
-
 import os
 import shutil
 

@@ -3,8 +3,6 @@
 A check compares the node's state, or its input, with the rule. It then refuses the request, or stops the replica.
 """
 
-from __future__ import annotations
-
 import re
 from pkgutil import resolve_name
 

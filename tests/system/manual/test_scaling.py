@@ -1,8 +1,6 @@
 """The runbooks for growing, shrinking, reassigning, rotating the secret and losing a partition's only disk,
 as the manual prints them."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

@@ -3,8 +3,6 @@
 They come from the headings of Kafka's documentation, and from common questions about Kafka.
 """
 
-from __future__ import annotations
-
 import re
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -4,8 +4,6 @@ A comment ``scene: NAME`` above a block names the method of `Cluster` that bring
 played in the order of the page, on one cluster; what a node needs to notice something is waited for.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

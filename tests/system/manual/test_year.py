@@ -4,8 +4,6 @@ The cluster is secured, and has certificates of a company's CA. A standby is the
 printed, except for names, addresses and times. The test starts the nodes, which need the options for TLS.
 """
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

@@ -6,8 +6,6 @@ container is a process in that tree, as the image's user, with volumes, network 
 the folder for temporary files, because it takes minutes to make.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import re

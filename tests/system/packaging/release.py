@@ -5,8 +5,6 @@ source, so that whoever builds from it gets the same. The one for this machine i
 own, and runs the demo there.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import subprocess

@@ -1,8 +1,6 @@
 """The examples for containers, as far as they can be tried in some seconds.
 `tests.system.packaging.containers` runs them in full."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Mapping
 from typing import Any

@@ -1,7 +1,5 @@
 """`kubernetes.yaml` on a real API server with its controllers, on loopback. There is no kubelet, so no pod runs."""
 
-from __future__ import annotations
-
 import json
 import secrets
 import socket

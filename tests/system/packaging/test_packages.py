@@ -1,7 +1,5 @@
 """The packages that pip builds from the source are complete."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

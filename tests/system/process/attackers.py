@@ -1,7 +1,5 @@
 """Ten unauthenticated clients, each with its own loopback address and one kind of attack, which it repeats."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,8 +1,6 @@
 """Clients that verify every response: it must be the connection's next one,
 and its offset must belong to that request."""
 
-from __future__ import annotations
-
 import selectors
 import socket
 import time

@@ -7,8 +7,6 @@ Every sync takes 20 ms longer, and busy processes compete for the cores. A produ
 each node in turn for its readiness and for the verdict of `doctor`. It needs Linux and a C compiler.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -7,8 +7,6 @@ The run fails if a node ends, if an acknowledged record is missing, or if one of
 It requires no particular rate.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import re

@@ -1,7 +1,5 @@
 """Each publish is answered once: to the client that sent it, in order, and with the offset that its records have."""
 
-from __future__ import annotations
-
 import signal
 import time
 

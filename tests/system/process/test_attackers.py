@@ -1,7 +1,5 @@
 """A node keeps serving its clients, with little memory, while unauthenticated clients attack it concurrently."""
 
-from __future__ import annotations
-
 import os
 import threading
 from urllib.request import urlopen

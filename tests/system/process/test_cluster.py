@@ -1,7 +1,5 @@
 """Real nodes, real clients, real kills."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

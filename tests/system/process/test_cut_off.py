@@ -1,7 +1,5 @@
 """The responses of a leader that only its clients can reach, and those of the next leader (scenarios 60, 63, 65)."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable

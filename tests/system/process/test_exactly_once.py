@@ -1,7 +1,5 @@
 """Read, transform, write with exactly-once, while nodes are killed: each record's result is there once."""
 
-from __future__ import annotations
-
 import random
 import signal
 from collections import Counter

@@ -1,7 +1,5 @@
 """Kills at the worst moments: the controller's leader, everybody at once, a leader that only sleeps."""
 
-from __future__ import annotations
-
 import signal
 
 from nebula.records.record import build_batch

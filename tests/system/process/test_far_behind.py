@@ -1,7 +1,5 @@
 """A follower one gigabyte behind catches up over a limited link while publishing continues."""
 
-from __future__ import annotations
-
 import os
 import threading
 import time

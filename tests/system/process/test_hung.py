@@ -1,7 +1,5 @@
 """Frozen nodes (SIGSTOP) keep their connections open but do not respond. The other nodes continue without them."""
 
-from __future__ import annotations
-
 import signal
 
 from nebula.client import NebulaClient

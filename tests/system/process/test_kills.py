@@ -1,7 +1,5 @@
 """kill -9, again and again, of the node that leads the controller and a partition at once."""
 
-from __future__ import annotations
-
 import signal
 
 from nebula.testing.processes import ClusterFailed, eventually

@@ -1,7 +1,5 @@
 """Topic names that would be paths, or nothing: refused, and the data directory is all that was written to."""
 
-from __future__ import annotations
-
 import os
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The responses of real nodes to one request, without retries, just after a leader dies or a topic appears."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase

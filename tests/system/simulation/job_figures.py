@@ -9,8 +9,6 @@ crashes   Twenty jobs kill their workers. Exactly those must become dead letters
 The exit status is 1 if a goal is missed. `tests.client.long_outage` has the outage with 100,000 jobs.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from collections import Counter

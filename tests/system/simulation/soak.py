@@ -8,8 +8,6 @@ kinds never reached a mark, or if a run of all kinds with late calls never deliv
 late. Ctrl-C ends the run early, with the same summary.
 """
 
-from __future__ import annotations
-
 import argparse
 import signal
 import sys

@@ -1,7 +1,5 @@
 """Simulated clusters of one partition, as producers and readers see them."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.partition.observed import ObservedWorld

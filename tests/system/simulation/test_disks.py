@@ -1,7 +1,5 @@
 """Simulated clusters of one partition whose disks corrupt data, fill up and fail."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.kinds import WORLDS

@@ -1,7 +1,5 @@
 """One seed of the world that checks the contract of jobs. `tests.system.simulation.test_jobs` has more, and scenes."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.cluster.jobs import JobWorld, RunWorker

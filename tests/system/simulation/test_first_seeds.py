@@ -1,7 +1,5 @@
 """The seeds that follow those of `test_ration.py` and `tests.storage.test_crash`, with the same options."""
 
-from __future__ import annotations
-
 from tests.storage import test_crash
 from tests.system.simulation import test_ration
 

@@ -1,8 +1,6 @@
 """The figures and tables of docs/reliability.md, in simulated time.
 The end of each scene reads all records back and checks them."""
 
-from __future__ import annotations
-
 from twisted.logger import capturedLogs
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """Idle workers of queues whose partitions have three leaders."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase

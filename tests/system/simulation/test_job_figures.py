@@ -1,7 +1,5 @@
 """The measurements of `job_figures`, with fewer jobs."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.system.simulation.job_figures import crashes, failing, outage

@@ -1,7 +1,5 @@
 """Long retries, and a strict order of topics, with the real client and real nodes in simulated time."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from twisted.trial.unittest import SynchronousTestCase

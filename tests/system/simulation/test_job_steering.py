@@ -1,7 +1,5 @@
 """Jobs that operators pause, limit and steer at random, while workers and nodes fail."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -2,8 +2,6 @@
 a set-up.
 """
 
-from __future__ import annotations
-
 from twisted.logger import globalLogPublisher
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """Scenes of whole nodes with many partitions or many power cuts."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase

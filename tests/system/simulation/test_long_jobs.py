@@ -1,7 +1,5 @@
 """Guarantee 3 of docs/jobs.md in simulated clusters: a running job keeps its lock while its worker lives."""
 
-from __future__ import annotations
-
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 

@@ -1,7 +1,5 @@
 """Pauses and limits of queues, with real workers and three nodes in simulated time."""
 
-from __future__ import annotations
-
 from typing import Any, ClassVar
 
 from twisted.trial.unittest import SynchronousTestCase

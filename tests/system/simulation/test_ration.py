@@ -1,8 +1,6 @@
 """A few seeds of each kind of simulated world. `tests.system.simulation` has hundreds,
 and shows the faults that each kind detects."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.cluster.world import WholeWorld

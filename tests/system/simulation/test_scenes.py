@@ -1,7 +1,5 @@
 """Scenes of whole nodes: moments that random faults rarely meet, and that a rule of the product is there for."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.replicas.host import TICK_CALM, TICK_IDLE

@@ -1,7 +1,5 @@
 """Whole simulated clusters: hundreds of seeds hold every invariant."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.kinds import REELECTED, STEADY, WORLDS

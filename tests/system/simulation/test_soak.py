@@ -1,7 +1,5 @@
 """The soak's exit status depends on its worlds, and on the rare branches that they reach."""
 
-from __future__ import annotations
-
 import contextlib
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Turns and limits of keys, with real workers and three nodes in simulated time."""
 
-from __future__ import annotations
-
 import math
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """Progress while the load continues, on unequal nodes and slow links."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.kinds import WORLDS

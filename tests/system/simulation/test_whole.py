@@ -1,7 +1,5 @@
 """Whole nodes in simulated worlds: users, operators and faults at once."""
 
-from __future__ import annotations
-
 import itertools
 import sys
 import time

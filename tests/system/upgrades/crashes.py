@@ -1,7 +1,5 @@
 """Crashes during the migration of a data directory that a release has written."""
 
-from __future__ import annotations
-
 import shutil
 from itertools import count
 from pathlib import Path

@@ -1,8 +1,6 @@
 """Programs in the words of the first release's client, which every later one understands.
 Each is given the cluster's addresses."""
 
-from __future__ import annotations
-
 CONFIGS = """
 import json
 from nebula.cluster.config_edits import BROKER, CLUSTER

@@ -1,8 +1,6 @@
 """Earlier releases, out of the repository's history:
 a folder each, from which their nodes and programs run with today's packages."""
 
-from __future__ import annotations
-
 import fcntl
 import os
 import shutil

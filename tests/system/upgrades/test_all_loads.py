@@ -1,8 +1,6 @@
 """Three nodes are upgraded while transactions, a share group, a tiered topic, a mirror,
 schedules, Celery and waiting retries are all in use."""
 
-from __future__ import annotations
-
 import contextlib
 import json
 import os

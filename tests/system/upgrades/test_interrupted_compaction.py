@@ -1,7 +1,5 @@
 """A node is killed while it compacts a log, and another release opens that log."""
 
-from __future__ import annotations
-
 import os
 import signal
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The upgrade deletes no record that the latest release has kept, however old the record is."""
 
-from __future__ import annotations
-
 import os
 import time
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Clusters from before the oldest release that runs beside this one: all nodes stop, and the checkout migrates them."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from urllib.request import Request, urlopen

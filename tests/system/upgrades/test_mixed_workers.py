@@ -1,8 +1,6 @@
 """Workers of the latest release and of the checkout share their groups through an upgrade, its rollback, and a second
 upgrade. Jobs keep arriving, and half of them fail once. Long jobs run through each round of restarts."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

@@ -1,8 +1,6 @@
 """A release moves a queue's partition while jobs wait for their retries.
 The checkout finds the records and the jobs in that release's data directories, in its backup and in its bucket."""
 
-from __future__ import annotations
-
 import json
 import threading
 from functools import partial

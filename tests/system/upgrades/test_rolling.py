@@ -1,8 +1,6 @@
 """A cluster of the latest release is upgraded one node at a time,
 while a program of that release publishes and reads."""
 
-from __future__ import annotations
-
 import json
 
 from nebula.cluster.needed_levels import level_of_configs

@@ -1,8 +1,6 @@
 """A secured cluster of an earlier release is upgraded one node at a time:
 links with TLS, logins, rights, quotas and tokens go on."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from base64 import b64encode

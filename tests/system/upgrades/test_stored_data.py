@@ -1,8 +1,6 @@
 """One node of each release stores what it can, and is killed.
 The checkout must find all of it in that data directory, although its first starts crash too."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import NebulaClient

@@ -1,7 +1,5 @@
 """A bucket that an earlier release has filled, through an upgrade, a rollback and the finalization."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import NebulaClient

@@ -1,7 +1,5 @@
 """What the tests of upgrades do with a cluster of several releases."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -20,8 +20,6 @@ and "a1=k!" is a tombstone. The log's start is its first "@". Writer "a" is idem
 nor ordered, and "x" writes to another topic.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from nebula.testing.history.evidence import (

@@ -1,7 +1,5 @@
 """The judge of transactions and queues, in simulated worlds whose nodes break a rule."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager, ExitStack
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,8 +1,6 @@
 """Invalid histories, the checker's verdict on each, and the nearest valid ones.
 `stories.py` explains their notation."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """The recorded outcomes of transactions and of a queue's tasks, and their checks."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.testing.history.copies import judge_copy

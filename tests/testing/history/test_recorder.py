@@ -1,7 +1,5 @@
 """A run's calls become evidence: one call precedes another only if it ended before the other began."""
 
-from __future__ import annotations
-
 import doctest
 
 from twisted.trial.unittest import SynchronousTestCase

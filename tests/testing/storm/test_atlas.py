@@ -1,7 +1,5 @@
 """The atlas: which nodes may have a fault at the same time."""
 
-from __future__ import annotations
-
 import time
 from random import Random
 

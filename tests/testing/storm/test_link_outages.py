@@ -1,7 +1,5 @@
 """The choice of a link to cut, and the programs that run during link outages."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from random import Random

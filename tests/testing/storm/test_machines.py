@@ -1,7 +1,5 @@
 """The network commands and HTTP requests of a storm, without a real network."""
 
-from __future__ import annotations
-
 import os
 import urllib.request
 from email.message import Message

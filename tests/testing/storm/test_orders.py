@@ -1,7 +1,5 @@
 """The options of a storm, and the plan that a seed derives from them."""
 
-from __future__ import annotations
-
 from functools import cache
 from importlib.util import find_spec
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The reports that a storm's readers give the checker, also if their library hangs."""
 
-from __future__ import annotations
-
 from itertools import count
 from random import Random
 from threading import Event

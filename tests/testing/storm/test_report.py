@@ -1,7 +1,5 @@
 """The report of a storm."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase

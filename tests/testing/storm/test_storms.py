@@ -1,7 +1,5 @@
 """`nebula storm`, as a person runs it: short storms over the faults that break most."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Runs and discards a queue's waiting jobs, skips a consumer group's jobs, and resends dead letters."""
 
-from __future__ import annotations
-
 import shlex
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial

@@ -7,8 +7,6 @@ running during the preview, or were published later.
 Each write of the state has all its spans. So jobs that alternate with others are discarded only up to a limit.
 """
 
-from __future__ import annotations
-
 from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field

@@ -4,8 +4,6 @@ A list consists of *parts*: the jobs of one state in one partition. They have a 
 and a position in it. Jobs move while they are listed, and a list may therefore miss one, or show it twice.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter, deque
 from collections.abc import Iterator

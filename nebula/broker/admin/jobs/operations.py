@@ -12,8 +12,6 @@
 VERB is `retry` or `discard`. BODY is a JSON object with the parameters of the console's action, and with the last step.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """JobReader: lists the jobs of a group in one partition that this node leads, and counts their keys."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from heapq import nlargest

@@ -1,7 +1,5 @@
 """The response types of /api/actions and /api/chaos."""
 
-from __future__ import annotations
-
 from typing import Annotated, TypedDict
 
 from nebula.model import NodeName

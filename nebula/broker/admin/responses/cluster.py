@@ -1,7 +1,5 @@
 """The response types of /api/cluster, /api/nodes, /api/stop and /api/timeline."""
 
-from __future__ import annotations
-
 from typing import Annotated, TypedDict
 
 from nebula.broker.health.monitoring.types import LostPartition, NodeState, TrafficSeries, Verdict

@@ -1,7 +1,5 @@
 """The response types of /api/events, as a stream or at once."""
 
-from __future__ import annotations
-
 from typing import Annotated, Any, TypedDict
 
 from nebula.broker.health.monitoring.types import Event

@@ -1,7 +1,5 @@
 """The response types of /api/groups, /api/groups/NAME, /api/failures, /api/queues and /api/transactions."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, TypedDict
 
 from nebula.broker.admin.responses.lists import PageNumbers

@@ -1,7 +1,5 @@
 """The response types of /api/jobs/GROUP."""
 
-from __future__ import annotations
-
 from typing import Annotated, TypedDict
 
 from nebula.broker.admin.responses.groups import DeadLetterTopic, JobError

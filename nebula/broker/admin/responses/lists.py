@@ -1,7 +1,5 @@
 """The fields common to all responses of the console API, and to all lists."""
 
-from __future__ import annotations
-
 from typing import Annotated, TypedDict
 
 

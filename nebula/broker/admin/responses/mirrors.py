@@ -1,7 +1,5 @@
 """The response types of /api/mirrors and /api/mirrored."""
 
-from __future__ import annotations
-
 from typing import Annotated, TypedDict
 
 from nebula.broker.admin.responses.lists import PageNumbers

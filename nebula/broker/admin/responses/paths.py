@@ -1,7 +1,5 @@
 """The paths below /api, each with its response type and parameters. Their handlers have the type `ApiPages`."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from typing import Annotated, Any, TypedDict
 

@@ -1,7 +1,5 @@
 """The response types of /api/records."""
 
-from __future__ import annotations
-
 from typing import Annotated, Literal, TypedDict
 
 from nebula.model import Offset

@@ -1,7 +1,5 @@
 """The response types of /api/schedules."""
 
-from __future__ import annotations
-
 from typing import Annotated, TypedDict
 
 from nebula.broker.admin.responses.lists import PageNumbers

@@ -1,7 +1,5 @@
 """The response types of /api/topics and /api/topics/NAME."""
 
-from __future__ import annotations
-
 from typing import Annotated, TypedDict
 
 from nebula.broker.admin.responses.lists import PageNumbers

@@ -1,7 +1,5 @@
 """The calls between nodes that count dead letters and waiting retries."""
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from nebula.broker.calls.declaration import READ_ONLY, peer_call

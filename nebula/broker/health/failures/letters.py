@@ -1,7 +1,5 @@
 """LedLetters: counts the dead letters in the partitions that this node leads."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Measurement: a measurement that is repeated only when someone needs a newer result."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from twisted.internet.defer import Deferred

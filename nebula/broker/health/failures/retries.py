@@ -1,7 +1,5 @@
 """WaitingRetries: counts the waiting retries of the groups that this node coordinates."""
 
-from __future__ import annotations
-
 from collections import Counter
 
 from twisted.internet.defer import TimeoutError

@@ -1,7 +1,5 @@
 """FailureCounts: the dead letters and waiting retries of all nodes, and this node's metrics."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """LetterTally: the dead letters of one partition, by group and error."""
 
-from __future__ import annotations
-
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress

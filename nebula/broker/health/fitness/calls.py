@@ -1,7 +1,5 @@
 """The calls between nodes that the fitness checks make."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from nebula.broker.calls.declaration import CONNECTION_ORDER, peer_call

@@ -9,8 +9,6 @@ Two limits hold for every row. A node hands over only to a fitter one that can b
 And no row depends on the controller having a quorum, so records keep flowing without one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from enum import IntEnum

@@ -13,8 +13,6 @@ Probes need Linux. They miss a rule that admits the handshake and drops the data
 reported, but keep their leaderships.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from typing import Any

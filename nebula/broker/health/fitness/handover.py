@@ -16,8 +16,6 @@
    A node behind such a link would miss the controller's changes, and refuse its clients.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterator, Mapping
 from itertools import chain
 from typing import NamedTuple

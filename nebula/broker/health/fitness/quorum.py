@@ -1,7 +1,5 @@
 """PartialFailures: the replicas that count towards a leader's quorum. The handover and `doctor` both use it."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import NamedTuple
 

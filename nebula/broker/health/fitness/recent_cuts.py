@@ -1,8 +1,6 @@
 """RecentCuts: holds a link as cut for a while after it works again,
 so that a flapping link moves no leadership back and forth."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 
 from nebula.broker.health.fitness.quorum import NodePair

@@ -1,7 +1,5 @@
 """NodeFitness: observes this node once a second, applies the fitness table, and acts on the result."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 
 from twisted.logger import Logger

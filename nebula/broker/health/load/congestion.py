@@ -6,8 +6,6 @@ appends. After a switch, an append can overtake an earlier one. The follower rej
 again.
 """
 
-from __future__ import annotations
-
 from nebula.broker.control.view import ClusterView
 from nebula.broker.network.peers import Peers
 from nebula.broker.replicas.commit_budget import LIGHT_BYTES

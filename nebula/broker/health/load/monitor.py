@@ -3,8 +3,6 @@
 Saturation is no fault: the node stays ready, and keeps its leaderships.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from typing import NamedTuple, get_args

@@ -1,7 +1,5 @@
 """The report `load`, which `nebula doctor` reads."""
 
-from __future__ import annotations
-
 from typing import Literal, TypedDict
 
 Bottleneck = Literal["network", "disk", "cpu", "followers"]

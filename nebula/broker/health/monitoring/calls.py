@@ -1,7 +1,5 @@
 """The calls between nodes that monitoring makes."""
 
-from __future__ import annotations
-
 from nebula.broker.calls.declaration import READ_ONLY, peer_call
 from nebula.broker.health.monitoring.report_types import DetailedGroupReport, NodeReport
 from nebula.model import GroupID, Offset

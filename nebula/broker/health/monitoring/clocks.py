@@ -10,8 +10,6 @@ time when its own wall clock jumps, or while they are down.
 3. The worker nodes of one machine share one clock and one vote.
 """
 
-from __future__ import annotations
-
 import math
 import time
 from collections.abc import Callable, Collection

@@ -1,8 +1,6 @@
 """ClusterAssessment: the cluster's health according to the snapshot.
 The console, /api/cluster and `nebula doctor` all show it."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Sequence
 

@@ -1,7 +1,5 @@
 """ClusterSnapshot: the reports of all nodes, merged on the node that serves the console."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from attrs import define

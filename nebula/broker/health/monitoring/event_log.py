@@ -1,7 +1,5 @@
 """EventLog: a node's recent events, and their listeners."""
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable

@@ -5,8 +5,6 @@ compete for the GIL with each system call of the fast path. Prometheus' client l
 series at once; a test compares its text with this one.
 """
 
-from __future__ import annotations
-
 import hmac
 from collections.abc import Callable
 from functools import cache, partial

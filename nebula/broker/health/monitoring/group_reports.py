@@ -1,7 +1,5 @@
 """Reports on the consumer groups that this node coordinates: members, lag and its trend, rebalances and problems."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping

@@ -1,8 +1,6 @@
 """Liveness and readiness. A node is ready when it has joined,
 and its replicas have everything that their leaders had when asked."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any

@@ -7,8 +7,6 @@ certificates, the partitions it leads and the groups it coordinates. All nodes k
 may report the same problem with these.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, deque
 from collections.abc import Callable, Iterable, Iterator, Sequence

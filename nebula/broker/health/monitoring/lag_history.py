@@ -1,7 +1,5 @@
 """The trend of a group's lag, and its series for graphs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from nebula.broker.health.monitoring.types import LagForecast, LagSeries

@@ -4,8 +4,6 @@
 and a sample that is not in it is an error. The renderer adds `_total` to the names of counters.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 

@@ -4,8 +4,6 @@ The node that serves the console polls all others (`report_rounds.py`), so every
 describes. Thousands of replicas are scanned in slices, and one scan serves all requesters.
 """
 
-from __future__ import annotations
-
 import uuid
 from collections.abc import Awaitable, Callable, Hashable, Iterable, Sequence
 from itertools import islice, takewhile

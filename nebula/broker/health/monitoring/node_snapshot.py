@@ -1,7 +1,5 @@
 """NodeSnapshot: the state of one node, assembled from its incremental reports."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable, Sequence
 from operator import itemgetter

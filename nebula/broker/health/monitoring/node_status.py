@@ -1,7 +1,5 @@
 """The settings and gauges in a node's report."""
 
-from __future__ import annotations
-
 import platform
 import time
 from collections.abc import Mapping, Sized

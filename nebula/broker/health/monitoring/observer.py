@@ -4,8 +4,6 @@ Each package provides its own samples, and they are merged here. `metrics.py` de
 labels. Client-chosen label values (topics, groups) are bounded by the limits of the cluster state.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from time import monotonic
 

@@ -1,7 +1,5 @@
 """PartitionHealth: the health of one partition, according to the reports of its replicas."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Collection, Mapping
 from typing import NamedTuple

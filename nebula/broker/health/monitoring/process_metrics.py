@@ -4,8 +4,6 @@ The library's `ProcessCollector` lists all file descriptors to count them, which
 A test compares its metrics with these.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from contextlib import suppress

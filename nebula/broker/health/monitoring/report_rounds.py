@@ -1,8 +1,6 @@
 """ReportRounds: polls all other nodes for changes once a second, on behalf of all console users,
 and only while there are any."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 
 from attrs import define

@@ -1,7 +1,5 @@
 """The types of the reports that nodes send each other. During a rolling upgrade, two releases use them."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import NamedTuple, NotRequired, TypedDict
 

@@ -1,7 +1,5 @@
 """The report of the queues that are paused or limited."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from typing import TypedDict
 

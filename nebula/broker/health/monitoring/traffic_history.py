@@ -4,8 +4,6 @@ console is unused.
 A graph that starts only when the page is opened would be useless during an incident.
 """
 
-from __future__ import annotations
-
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence

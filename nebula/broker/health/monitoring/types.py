@@ -1,8 +1,6 @@
 """The types that monitoring shares with the HTTP server and the CLI.
 This module imports no other part of the broker."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Annotated, Literal, NotRequired, Protocol, TypedDict
 

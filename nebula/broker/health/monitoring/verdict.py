@@ -1,7 +1,5 @@
 """The verdict on the cluster's health, and the action to take. It names one cause at a time, the most urgent first."""
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import NamedTuple

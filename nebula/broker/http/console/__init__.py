@@ -15,8 +15,6 @@ Rule: a text from outside (a record, a name) reaches the page only as text.
 No module sets HTML, and the policy in `HEADERS` allows no script but these files.
 """
 
-from __future__ import annotations
-
 import re
 from functools import cache
 from gzip import compress

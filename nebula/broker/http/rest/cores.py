@@ -5,8 +5,6 @@ of producer IDs depends on the number of concurrent requests, and not on the num
 A core keeps no credentials: each request is authenticated before it gets one.
 """
 
-from __future__ import annotations
-
 import itertools
 import math
 from collections import deque

@@ -1,7 +1,5 @@
 """Resolves the parameters `from` and `until` of a read to offsets."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 from hashlib import sha256
 

@@ -1,8 +1,6 @@
 """The records in a POST request, and the batches that carry them.
 Everything is validated here, before the first batch is sent."""
 
-from __future__ import annotations
-
 import base64
 import io
 import re

@@ -1,7 +1,5 @@
 """The progress of one HTTP read, and the conversion of its fetched records to lines or events."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass

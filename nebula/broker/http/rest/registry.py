@@ -8,8 +8,6 @@
 3. Untrusted input is never parsed as a schema in the node's process.
 """
 
-from __future__ import annotations
-
 import base64
 import json
 import os

@@ -1,8 +1,6 @@
 """The endpoint /topics/TOPIC/schedules: schedules, lists and cancels records.
 It writes the schedule topic as any client does."""
 
-from __future__ import annotations
-
 from datetime import UTC, datetime, timedelta
 from functools import partial
 from uuid import uuid4

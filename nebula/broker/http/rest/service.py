@@ -1,7 +1,5 @@
 """RestService: authenticates HTTP requests for records and schemas, dispatches them, and formats their errors."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """One Kafka fetch for all HTTP readers that would send the same one, as the streams of a popular page do."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Hashable
 from typing import Any
 

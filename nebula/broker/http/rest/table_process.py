@@ -5,8 +5,6 @@ A first pass over the batches infers types that fit all records. If the batches 
 otherwise they are sent again.
 """
 
-from __future__ import annotations
-
 import base64
 import gc
 import math

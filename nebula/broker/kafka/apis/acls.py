@@ -1,7 +1,5 @@
 """The ACL and quota APIs. An open cluster has no ACLs, like Kafka without an authorizer."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import IntEnum
 from operator import itemgetter

@@ -2,8 +2,6 @@
 (KIP-932) and streams groups (KIP-1071).
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cache, partial

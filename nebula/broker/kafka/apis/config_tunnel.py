@@ -4,8 +4,6 @@ A report is requested with DescribeConfigs, and an operation is sent as a config
 authentication and ACLs, and work from machines that cannot reach the node's HTTP port.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from typing import TYPE_CHECKING

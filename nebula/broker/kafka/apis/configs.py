@@ -7,8 +7,6 @@ Reports and administrative operations that have no Kafka API also travel as conf
 a coordinator's description of a group.
 """
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence

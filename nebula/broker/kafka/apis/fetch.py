@@ -1,7 +1,5 @@
 """The Fetch API: returns stored batches below the high watermark, once there is enough data (gotchas 10-17)."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

@@ -7,8 +7,6 @@ request is served.
 Nebula's own tags `source_offset` and `writer` take the origin of a mirrored topic's offsets into a backup, and back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Container, Iterable, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby

@@ -1,7 +1,5 @@
 """The classic group APIs (join, sync, heartbeat, leave), and listing, describing and deleting groups."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from functools import partial
 from typing import Any

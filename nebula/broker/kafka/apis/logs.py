@@ -3,8 +3,6 @@
 Latest offsets are confirmed by a heartbeat round that begins after the request.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 from collections import Counter

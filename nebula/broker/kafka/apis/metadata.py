@@ -4,8 +4,6 @@ A response can list 10,000 topics or partitions. It is built in slices over seve
 from rows that are cached in encoded form (`TopicMetadataCache`).
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 

@@ -9,8 +9,6 @@ the two cannot be confused. Offsets missing from the backup because of retention
 (`nebula.records.compaction`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """The APIs that create and delete topics, add partitions, reassign replicas and elect leaders."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import cache

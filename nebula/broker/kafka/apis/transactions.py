@@ -5,8 +5,6 @@ WriteTxnMarkers is for operators who abort hanging transactions, as `kafka-trans
 use it. It refuses to end a transaction that a coordinator knows, whose other partitions could get the opposite marker.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING

@@ -6,8 +6,6 @@ A token belongs to its owner, but another principal, the requester, may have cre
 the renewers may renew or expire it.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass

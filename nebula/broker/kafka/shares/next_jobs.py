@@ -4,8 +4,6 @@ It handles only success. A ShareFetch has checked the session's permissions, quo
 refused once anything has changed on which those checks depend.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from twisted.internet.defer import Deferred, gatherResults

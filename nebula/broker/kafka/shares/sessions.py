@@ -13,8 +13,6 @@ Rules:
 6. The acknowledgements of NextJobs are stored at once when their session ends, or the node begins to stop.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from functools import partial
 from typing import Any, NamedTuple, Protocol

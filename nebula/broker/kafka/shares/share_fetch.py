@@ -1,7 +1,5 @@
 """ShareFetch and ShareAcknowledge: a share group's member acquires records exclusively, and acknowledges them."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, NamedTuple

@@ -1,7 +1,5 @@
 """The offset APIs of share groups (KIP-932): describe, alter and delete."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass

@@ -8,8 +8,6 @@ path is the reference.
 It serves Kafka's clients, Celery, loops and idle workers. A worker with a backlog uses `next_jobs.py`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection
 from functools import partial

@@ -1,7 +1,5 @@
 """ClientService: the client ports with their `NodeServer`, and the coordinators of groups and transactions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 

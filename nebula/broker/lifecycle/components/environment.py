@@ -1,7 +1,5 @@
 """NodeEnvironment: what all services of a node share."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any
 

@@ -1,7 +1,5 @@
 """GossipService: the UDP port, with the `GossipCluster` behind it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """HousekeepingService: the timer that calls `tick` of all services."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 

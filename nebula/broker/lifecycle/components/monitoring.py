@@ -1,7 +1,5 @@
 """MonitoringService: liveness, readiness, health checks and consumer lag."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 

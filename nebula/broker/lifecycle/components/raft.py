@@ -1,7 +1,5 @@
 """RaftService: the Raft port with its `RaftServer`, and the links to the other nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping
 
 from twisted.internet.defer import Deferred

@@ -1,7 +1,5 @@
 """ReplicaService: the node's replicas, with the timer of their Raft groups and the fast path."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from functools import partial
 from typing import Any

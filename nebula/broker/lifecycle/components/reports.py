@@ -1,7 +1,5 @@
 """ReportService: the reports on this node, which the console and `nebula doctor` read."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from nebula import wire

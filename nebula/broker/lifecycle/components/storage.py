@@ -1,7 +1,5 @@
 """StorageService: the data directory, with its lock and the threads that sync it."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from nebula.broker.disk.data_directory import DataDirectory

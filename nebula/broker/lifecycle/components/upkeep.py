@@ -1,7 +1,5 @@
 """UpkeepService: checkpoints, retention and compaction of the logs, with their thread."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 
 from nebula.broker.admin.retention_preview import RetentionPreview

@@ -7,8 +7,6 @@ Anyone can cause refusals at network speed, which would fill the disk. So each k
 of lines per period, and the number of omitted ones is logged. What has succeeded is never omitted for that.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import os

@@ -1,7 +1,5 @@
 """Client authentication: the state that a node's connections share, and each connection's `AuthenticationSession`."""
 
-from __future__ import annotations
-
 import hmac
 import math
 import re
@@ -436,7 +434,7 @@ class Failures:
 
 AUTHENTICATION_TIMEOUT_S = 30.0
 """Seconds from connecting to the end of authentication. A client on a busy machine may be slow at TLS and SCRAM, and
-would start over after each timeout. A client that sends nothing is closed earlier (see `connection_limits.py`).
+would start over after each timeout. A client that sends nothing is closed earlier (see `kafka/connection_limits.py`).
 """
 DISCONNECT_DELAY_S = 0.1
 """Seconds between a failure response and the disconnect, so that the client reads it and does not retry immediately."""

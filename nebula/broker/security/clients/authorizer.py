@@ -1,7 +1,5 @@
 """The authorizer: decides from the ACLs whether a principal may perform an operation on a resource."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from nebula.addresses import plain_if_address

@@ -8,8 +8,6 @@ unknown key waits for a fetch of the keys that begins after its arrival. If that
 refused (`CredentialsUnverifiable`).
 """
 
-from __future__ import annotations
-
 import json
 import os
 import urllib.request

@@ -4,8 +4,6 @@ Each node reports its mode to the controller (`nebula/cluster/access/auth_modes.
 authentication, every node without `--auth off` demands it too. So it ends only when all nodes have that flag.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from twisted.logger import Logger

@@ -1,7 +1,5 @@
 """The interface of a SASL mechanism: the exchange of tokens in one authentication."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple, Protocol
 

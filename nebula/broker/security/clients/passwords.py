@@ -1,7 +1,5 @@
 """Passwords, and the credentials that a cluster stores for them."""
 
-from __future__ import annotations
-
 import hmac
 import secrets
 from shlex import quote

@@ -9,8 +9,6 @@ thread. Overload only makes a client wait, because Java's clients never retry a 
 4. A check leaves the queue when its connection closes, so the limit on connections bounds the queue.
 """
 
-from __future__ import annotations
-
 import hmac
 import secrets
 from collections.abc import Callable, Mapping

@@ -3,8 +3,6 @@
 A client with a delegation token appends ``tokenauth=true`` to its first message, and sends the token's ID as its name.
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 from base64 import b64decode, b64encode

@@ -4,8 +4,6 @@ They cannot be used to authenticate, but they allow offline password guessing,
 so only callers who may set all passwords can read them.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 

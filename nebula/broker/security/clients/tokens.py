@@ -4,8 +4,6 @@ A token's password is derived from its ID and the cluster secret (KIP-48). So ev
 passwords, and none is stored in a data directory.
 """
 
-from __future__ import annotations
-
 import hmac
 from base64 import b64encode
 from collections.abc import Callable, Mapping, Sequence

@@ -1,7 +1,5 @@
 """The calls between nodes that concern the cluster secret. No third node may see them."""
 
-from __future__ import annotations
-
 from nebula.broker.calls.declaration import CONNECTION_ORDER, READ_ONLY, ReceiverChecks, peer_call
 from nebula.model import NebulaError, NodeName
 

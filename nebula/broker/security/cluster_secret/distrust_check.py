@@ -1,7 +1,5 @@
 """Detects that the other nodes no longer trust this one."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from twisted.logger import Logger

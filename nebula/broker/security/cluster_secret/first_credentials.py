@@ -1,7 +1,5 @@
 """The initial credentials of the user `admin`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from time import monotonic
 

@@ -1,7 +1,5 @@
 """Join tokens, with which new nodes obtain the cluster secret."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from hmac import compare_digest
 

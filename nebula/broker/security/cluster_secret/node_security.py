@@ -2,8 +2,6 @@
 for clients, and the administrator's credentials.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterator, Sequence

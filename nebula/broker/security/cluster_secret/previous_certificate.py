@@ -1,7 +1,5 @@
 """Certificates for clients that still trust the authority from before a rotation."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from twisted.python.failure import Failure

@@ -1,7 +1,5 @@
 """Changes of a running node's keys: when an open cluster is secured, and when the secret file changes."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable
 

@@ -1,7 +1,5 @@
 """The report on a node's security, which `nebula doctor`, `nebula secret` and `nebula token` read."""
 
-from __future__ import annotations
-
 from typing import NotRequired, TypedDict
 
 from nebula.broker.security.trust.stage import SecurityStage

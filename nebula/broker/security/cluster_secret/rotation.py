@@ -18,8 +18,6 @@ Rules:
    operator may be replacing them by hand.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable, Collection, Iterable, Sequence

@@ -1,7 +1,5 @@
 """The report on how well a node is secured, which `nebula doctor` requests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 
 from nebula.broker.kafka.connection import ANONYMOUS, KafkaConnection

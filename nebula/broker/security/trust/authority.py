@@ -6,8 +6,6 @@ Certificates for other purposes come from other authorities, which nodes do not 
 The keys are P-256 keys, derived with HKDF, and kept only in memory.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from datetime import UTC, datetime, timedelta
 from hashlib import sha256

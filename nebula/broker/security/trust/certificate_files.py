@@ -5,8 +5,6 @@
 - DER, PKCS#7 (`.p7b`) and PKCS#12 (`.p12`, `.pfx`).
 """
 
-from __future__ import annotations
-
 import re
 import ssl
 from base64 import b64decode

@@ -3,8 +3,6 @@
 Their authority differs from that of the certificates for peers.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import datetime

@@ -3,8 +3,6 @@
 Each side presents a certificate that contains its node's name, and that the authority for nodes has issued.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
 from socket import socket

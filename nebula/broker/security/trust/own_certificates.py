@@ -1,7 +1,5 @@
 """OwnCertificates: a listener's operator-supplied certificates, from files that may be replaced while the node runs."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from datetime import datetime, timedelta

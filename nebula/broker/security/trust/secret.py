@@ -4,8 +4,6 @@ The file has one secret per line. The first is used, and the others are also acc
 without downtime: every node gets the new secret as its second line, then as its first, and then the old one is removed.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import secrets as random

@@ -5,8 +5,6 @@ time, each with a restart, and communicate as before until the last one has it. 
 registered nodes have reached its own stage, so every node understands the messages that it receives.
 """
 
-from __future__ import annotations
-
 from enum import IntEnum
 
 

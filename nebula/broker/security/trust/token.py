@@ -5,8 +5,6 @@ the authority for nodes, before it sends anything. It then authenticates with SE
 digest.
 """
 
-from __future__ import annotations
-
 import os
 from base64 import urlsafe_b64decode, urlsafe_b64encode
 from hashlib import sha256

@@ -1,7 +1,5 @@
 """WatchedFiles: certificates and keys that the operator replaces while the node runs."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterable
 from time import monotonic

@@ -1,7 +1,5 @@
 """Listing, adding and removing ACLs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 

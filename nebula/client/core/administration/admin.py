@@ -1,7 +1,5 @@
 """The admin requests for topics, configs, replicas and quotas."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict

@@ -3,8 +3,6 @@
 If a broker does not say, or the resource does not exist, these checks pass.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, Literal
 
 from nebula.client.core.connections import apis

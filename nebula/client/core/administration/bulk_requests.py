@@ -1,7 +1,5 @@
 """Admin requests for many topics or groups at once, in which each row succeeds or fails by itself."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Lists and steers the jobs of a group. `nebula.broker.admin.jobs.operations` describes the requests."""
 
-from __future__ import annotations
-
 import json
 import math
 from base64 import b64decode

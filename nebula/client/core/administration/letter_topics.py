@@ -1,7 +1,5 @@
 """Creates dead letter topics. They keep their records until someone deletes them."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from nebula.client.core.administration.admin import TopicCalls

@@ -4,8 +4,6 @@ Two sides know of a transaction: the coordinator of its transactional ID, and th
 records. A transaction that only partitions know of is *hanging*: nothing will ever end it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 

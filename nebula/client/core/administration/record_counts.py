@@ -1,7 +1,5 @@
 """Finds the offsets that have records. Markers, aborted transactions and compaction leave offsets without one."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """The admin requests for users (KIP-554). A password is sent only in salted form."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING, NamedTuple
 
 from nebula.client.core.administration.admin import TopicCalls

@@ -1,7 +1,5 @@
 """The requests that this client makes, their types, and the highest version of each that it speaks."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 

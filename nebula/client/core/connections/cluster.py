@@ -1,7 +1,5 @@
 """The client's view of a cluster: connections by node and purpose, cached metadata, and retries until a deadline."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace

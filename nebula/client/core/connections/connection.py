@@ -1,8 +1,6 @@
 """One connection to one node.
 Negotiates versions, pipelines requests, and ends each with a response, a timeout or an error."""
 
-from __future__ import annotations
-
 import struct
 from collections import deque
 from collections.abc import Awaitable, Callable, Generator

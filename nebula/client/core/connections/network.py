@@ -1,7 +1,5 @@
 """The core's interface to its host (connections, a clock and randomness), and node addresses."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from typing import Any, NamedTuple, Protocol
 

@@ -5,8 +5,6 @@ ended there would look complete, although records that were acknowledged before 
 The client and the broker's HTTP API both use this module.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Mapping
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Reads records of the partitions that a program or a group has assigned, in order, and keeps the position in each."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Fetches the records of a consumer's partitions ahead of its polls, from their leaders or from nearby replicas."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from typing import TYPE_CHECKING, Any
 

@@ -1,7 +1,5 @@
 """Asks leaders for the first and last offsets of partitions, and for the offset at a given time."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Tracks the partitions and the coordinator that a consumer cannot reach, and logs each outage and its end once."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 
 from nebula.client.core.connections.cluster import Cluster

@@ -1,7 +1,5 @@
 """A consumer's position in one partition: the offsets that are fetched, returned to the program, and processed."""
 
-from __future__ import annotations
-
 from collections import deque
 from typing import TYPE_CHECKING, NamedTuple
 

@@ -1,8 +1,6 @@
 """Resolves start positions to offsets.
 The client and the broker's HTTP API both use it, so a position means the same in both."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol

@@ -1,7 +1,5 @@
 """Parses the position at which reading begins or ends: an offset, a time or an age."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from datetime import date, datetime, time, timedelta

@@ -12,8 +12,6 @@ Rules:
 5. Settling a job without a key takes no lock, because Celery may do it in a signal handler.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Container, Hashable, Iterable
 from heapq import heapify, heappop, heappush

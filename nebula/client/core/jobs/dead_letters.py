@@ -3,8 +3,6 @@
 `policy` decides when. A dead letter's headers record its origin, so it can be sent back once the cause is fixed.
 """
 
-from __future__ import annotations
-
 from typing import Any, NamedTuple
 
 from nebula.client.core.jobs.tracebacks import traceback_parts

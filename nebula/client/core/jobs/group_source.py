@@ -3,8 +3,6 @@
 A failed record waits in the worker, because the later records of its key must wait behind it.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Hashable, Mapping, Sequence
 

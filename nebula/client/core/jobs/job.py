@@ -1,7 +1,5 @@
 """A job that a worker has fetched: its state, its earlier attempts, and the outcomes of an attempt."""
 
-from __future__ import annotations
-
 from collections.abc import Hashable
 from enum import Enum, auto
 from typing import NamedTuple

@@ -4,8 +4,6 @@ The functions here are pure. Workers and the `dead_letters` block of a loop use 
 manual is generated from them.
 """
 
-from __future__ import annotations
-
 import math
 from datetime import timedelta
 from enum import Enum, auto

@@ -3,8 +3,6 @@
 `nebula.records.committed_progress` defines the commit's metadata.
 """
 
-from __future__ import annotations
-
 from collections import deque
 
 from nebula.client.core.consuming.positions import ReadPosition

@@ -1,7 +1,5 @@
 """Chooses the topic through which a dead letter returns, so that only the group that has failed gets it again."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 

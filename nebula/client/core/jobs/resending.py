@@ -9,8 +9,6 @@ and again. The first letter for each topic therefore has a transaction of its ow
 after a refusal.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping

@@ -4,8 +4,6 @@
 `nebula.client.core.jobs.group_source` and `nebula.client.core.jobs.queue.source`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple, Protocol

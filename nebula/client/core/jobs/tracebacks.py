@@ -4,8 +4,6 @@ Python reads and parses the source of each frame that it formats, which takes lo
 letter. Jobs fail at the same few places, so the text of each stack is kept.
 """
 
-from __future__ import annotations
-
 from traceback import StackSummary, TracebackException, extract_tb
 from types import TracebackType
 from typing import Any

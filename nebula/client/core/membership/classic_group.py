@@ -1,7 +1,5 @@
 """A member of a classic group, in which the leader computes the assignment and all rejoin at each rebalance."""
 
-from __future__ import annotations
-
 from collections.abc import Coroutine, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 

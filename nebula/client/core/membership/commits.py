@@ -1,7 +1,5 @@
 """Reads and writes a group's committed offsets, and finds the group's coordinator."""
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, NamedTuple, TypedDict
 

@@ -7,8 +7,6 @@ The member converges on its assignment in steps, while heartbeats continue and t
 3. It takes the new partitions, starting at the group's committed offsets.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from shlex import quote

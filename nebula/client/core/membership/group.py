@@ -8,8 +8,6 @@ rebalance timeout overlaps with the next member.
 This module has the parts that both protocols share. `classic_group` and `coordinated_group` get the assignments.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence, Set
 from typing import Any, Protocol
 

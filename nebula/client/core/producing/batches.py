@@ -1,7 +1,5 @@
 """Batches of records that wait to be sent or acknowledged, and the targets that learn the outcome of each record."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypedDict

@@ -13,8 +13,6 @@ Rules:
 The program's threads and signal handlers use these objects without a lock, so each change is one atomic operation.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Iterable
 from contextlib import suppress

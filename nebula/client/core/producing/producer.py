@@ -1,7 +1,5 @@
 """Collects records into batches, and delivers each to its leader in order and exactly once, until its deadline."""
 
-from __future__ import annotations
-
 from bisect import bisect_right
 from collections import deque
 from collections.abc import Iterable, Sequence

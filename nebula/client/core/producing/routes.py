@@ -1,7 +1,5 @@
 """Routes a record to its partition's queue. Every record passes through here, so this code creates few objects."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from operator import itemgetter
 from typing import Any

@@ -1,7 +1,5 @@
 """Sends ready batches in Produce requests, and settles or retries each batch according to the response."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Callable
 from functools import partial

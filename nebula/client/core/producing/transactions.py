@@ -15,8 +15,6 @@ Rules:
 5. A consumer takes the ID over before it reads its group's offsets, which an open transaction would hold back.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from enum import Enum, auto
 from typing import TYPE_CHECKING, Any, Protocol

@@ -4,8 +4,6 @@ That cluster assigns the same producer IDs to other producers. So the batches' p
 batches of aborted transactions are omitted.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING

@@ -1,7 +1,5 @@
 """The members of a group with server-side assignment that may commit and fetch offsets."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from nebula.cluster.groups.assigned.group import AssignedGroup

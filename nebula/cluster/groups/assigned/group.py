@@ -1,7 +1,5 @@
 """The state machine of groups with server-side assignment. The package's docstring explains it."""
 
-from __future__ import annotations
-
 from abc import abstractmethod
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

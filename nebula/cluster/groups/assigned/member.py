@@ -1,8 +1,6 @@
 """The members of groups with server-side assignment:
 their state, their heartbeats, and reconciliation with their target assignment."""
 
-from __future__ import annotations
-
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator
 from collections.abc import Set as AbstractSet

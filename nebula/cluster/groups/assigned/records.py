@@ -1,7 +1,5 @@
 """The records of a group with server-side assignment, and the changes that are not written yet."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Collection, Iterable, Sequence
 from typing import Any, NamedTuple
 

@@ -1,7 +1,5 @@
 """Group: the state machine of one group. The package's docstring explains it; here are the transitions."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from enum import Enum
 from functools import partial

@@ -1,7 +1,5 @@
 """A member of a classic group, with its requests and responses."""
 
-from __future__ import annotations
-
 import re
 import struct
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Roster: the members of a classic group, and the protocols that they support."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 

@@ -4,8 +4,6 @@ Active tasks come first, in three rounds: back to who had them, to who had a cop
 and to who has least to do. Copies follow in the same way. No process gets a task twice: its members share a disk.
 """
 
-from __future__ import annotations
-
 from collections.abc import Collection, Iterable, Mapping
 from heapq import heappop, heappush
 from typing import NamedTuple

@@ -1,7 +1,5 @@
 """StreamsGroup: the state machine of a group whose members run one application of Kafka Streams."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from enum import IntEnum

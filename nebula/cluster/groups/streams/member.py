@@ -1,7 +1,5 @@
 """The members of streams groups: their state, their tasks and their heartbeats."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import IntEnum

@@ -1,7 +1,5 @@
 """StreamsTopology: the topology of a Kafka Streams application, as its members describe it."""
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from enum import IntEnum

@@ -1,7 +1,5 @@
 """Chromium, as the system has it, and a server with made-up clusters. Both start once for all tests of a process."""
 
-from __future__ import annotations
-
 import atexit
 import os
 import re

@@ -1,7 +1,5 @@
 """The made-up response of /api/jobs/GROUP: a mail server is down."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

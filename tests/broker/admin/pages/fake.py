@@ -5,8 +5,6 @@
 `/three/fake/down?n1=silent` changes one, and `/three/fake/reset` brings it back.
 """
 
-from __future__ import annotations
-
 import json
 import sys
 import time

@@ -1,8 +1,6 @@
 """The manual's pictures of the console: `python -m tests.broker.admin.pages.pictures` takes them all again,
 of made-up clusters."""
 
-from __future__ import annotations
-
 import base64
 
 from tests.broker.admin.pages.browser import ConsoleTab, beside, fake

@@ -1,7 +1,5 @@
 """Fake users and ACLs for the console's tests, in the types of `nebula.broker.admin.responses`."""
 
-from __future__ import annotations
-
 import time
 from typing import Any
 

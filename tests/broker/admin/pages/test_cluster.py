@@ -1,7 +1,5 @@
 """The console with real nodes: while they are frozen and killed, it shows the state that they report."""
 
-from __future__ import annotations
-
 import json
 import re
 import signal

@@ -1,8 +1,6 @@
 """The console's pages in a browser, with made-up clusters:
 for everybody, by keyboard, with hostile records, with 5,000 partitions."""
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

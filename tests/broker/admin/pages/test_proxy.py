@@ -1,7 +1,5 @@
 """A web page uses records through the manual's nginx configuration, and directly from another origin."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 from pathlib import Path

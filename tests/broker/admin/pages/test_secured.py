@@ -1,7 +1,5 @@
 """The commands that a secured cluster's console offers for copying run without changes."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import ssl

@@ -1,7 +1,5 @@
 """The pages for tiered storage and mirrors in a browser, with real clusters and a real object store."""
 
-from __future__ import annotations
-
 import json
 from urllib.request import urlopen
 

@@ -1,7 +1,5 @@
 """Records, schemas, queues, offsets, configs and transactions in a browser, with a real broker."""
 
-from __future__ import annotations
-
 import atexit
 import threading
 from datetime import timedelta

@@ -1,7 +1,5 @@
 """Made-up responses for tiered storage and mirrors, with states that a real cluster shows only for moments."""
 
-from __future__ import annotations
-
 from typing import Any
 
 TOTALS = {"partitions": 2, "unreported": 1, "stored_bytes": 812_400_000_000, "pending_bytes": 5_300_000}

@@ -1,7 +1,5 @@
 """Fake clusters for the console's tests and screenshots, in the types of `console.responses`."""
 
-from __future__ import annotations
-
 import json
 import math
 import time

@@ -1,7 +1,5 @@
 """A real firewall rule blocks a node's client port, while Raft and gossip work."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 from urllib.request import ProxyHandler, build_opener

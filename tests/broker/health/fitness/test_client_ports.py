@@ -1,7 +1,5 @@
 """A firewall blocks client ports, while the links between the nodes work."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from types import SimpleNamespace

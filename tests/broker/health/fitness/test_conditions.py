@@ -1,8 +1,6 @@
 """Each row of the table of conditions has one cause and one effect in readiness, the handover,
 "safe to stop" and `doctor`."""
 
-from __future__ import annotations
-
 import errno
 from datetime import UTC, datetime
 from functools import partial

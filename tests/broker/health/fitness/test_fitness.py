@@ -1,7 +1,5 @@
 """Nodes that are half alive: each row of the fitness table, and the limits of a handover."""
 
-from __future__ import annotations
-
 from functools import partial
 from itertools import product
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Limits on handovers: the successor must be electable, and a flapping link moves no leadership back and forth."""
 
-from __future__ import annotations
-
 from contextlib import contextmanager
 from functools import partial
 

@@ -1,7 +1,5 @@
 """Faults that are played with and without handovers: see `tests.support.simulator.cluster.handovers`."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.cluster.handovers import KINDS, PLANS, Fault, HandoverComparison

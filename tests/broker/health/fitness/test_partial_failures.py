@@ -1,7 +1,5 @@
 """Every partial failure in a simulated cluster: clients continue, and the diagnosis is right while the fault lasts."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.simulator.cluster.partial import FAULTS, PartialFailureWorld

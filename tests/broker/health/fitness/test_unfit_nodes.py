@@ -1,7 +1,5 @@
 """Simulated nodes with cut links or hung disks, in scenes that need much simulated time."""
 
-from __future__ import annotations
-
 from functools import partial
 
 from twisted.trial.unittest import SynchronousTestCase

@@ -1,7 +1,5 @@
 """One wrong clock: a majority has the right time."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from twisted.internet.defer import Deferred, fail, succeed

@@ -1,7 +1,5 @@
 """Readiness of a node with fake components: the requests to peers, and the evaluation of their responses."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

@@ -1,8 +1,6 @@
 """The conditions that a node reports as health problems, and those that it does not. `tests.cli.test_alerts` has each
 kind at real nodes."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 
 from twisted.trial.unittest import SynchronousTestCase

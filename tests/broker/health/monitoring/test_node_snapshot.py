@@ -1,7 +1,5 @@
 """Reports between nodes: only changes are sent, rates use the sender's clock, and events keep their order."""
 
-from __future__ import annotations
-
 import json
 from typing import Any
 

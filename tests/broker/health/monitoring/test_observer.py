@@ -1,7 +1,5 @@
 """The observer's handling of notifications."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase

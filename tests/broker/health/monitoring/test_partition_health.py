@@ -1,7 +1,5 @@
 """Partition health from fake replica reports: the status letters, the verdict, and whether a node may be stopped."""
 
-from __future__ import annotations
-
 import time
 from collections import Counter
 from itertools import pairwise

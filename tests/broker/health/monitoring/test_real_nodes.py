@@ -1,7 +1,5 @@
 """Monitoring of real nodes: health, readiness, metrics, events, and notifications to their supervisor."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

@@ -1,7 +1,5 @@
 """`ReportRounds`: the reports that the console gets from the nodes are current."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any, cast
 from unittest.mock import Mock

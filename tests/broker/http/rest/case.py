@@ -1,7 +1,5 @@
 """The REST API of a `ManualBroker`, without sockets, threads or worker processes."""
 
-from __future__ import annotations
-
 import json
 from functools import partial
 

@@ -1,7 +1,5 @@
 """POST /topics/TOPIC/records and /topics/TOPIC/schedules: storage, acknowledgements and refusals."""
 
-from __future__ import annotations
-
 import base64
 import json
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """GET /topics/TOPIC/records: ranges, event streams and tables."""
 
-from __future__ import annotations
-
 import json
 import re
 from uuid import UUID

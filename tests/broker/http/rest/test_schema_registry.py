@@ -1,7 +1,5 @@
 """A node's schema registry: when a change is acknowledged, and which schemas decode a topic's records."""
 
-from __future__ import annotations
-
 import io
 import json
 from pathlib import Path

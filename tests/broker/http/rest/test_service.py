@@ -1,7 +1,5 @@
 """The admission of requests by `RestService`, and the form of the registry's responses."""
 
-from __future__ import annotations
-
 from unittest import mock
 
 from nebula import __version__

@@ -1,7 +1,5 @@
 """A client of a node in hand: frames in, answers out, without a socket."""
 
-from __future__ import annotations
-
 import hashlib
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Names and passwords in all scripts, also with letters unknown to SASLprep: any that can be set can be used."""
 
-from __future__ import annotations
-
 from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase

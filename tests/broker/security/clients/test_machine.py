@@ -1,8 +1,6 @@
 """One connection's way from its first frame to a principal:
 every message at the wrong time, and some that are not valid."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

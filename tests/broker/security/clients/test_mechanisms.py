@@ -1,7 +1,5 @@
 """Passwords over TLS, tokens of an identity provider, certificates, and lockouts."""
 
-from __future__ import annotations
-
 import hmac
 import json
 import time

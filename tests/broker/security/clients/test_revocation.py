@@ -1,7 +1,5 @@
 """Every cached authentication against every way to revoke it: Kafka connections, HTTP requests and HTTP streams."""
 
-from __future__ import annotations
-
 import json
 import time
 from base64 import b64encode

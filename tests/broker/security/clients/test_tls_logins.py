@@ -1,7 +1,5 @@
 """Logins for which a connection must have TLS: by password, token and certificate, against one real node."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

@@ -1,7 +1,5 @@
 """Delegation tokens: creation, authentication and expiry."""
 
-from __future__ import annotations
-
 from base64 import b64encode
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """A node that was expelled, or whose secret file was forgotten."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

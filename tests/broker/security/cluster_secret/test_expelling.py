@@ -1,7 +1,5 @@
 """The secret of a cluster is replaced, and a node expelled, while programs publish."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal

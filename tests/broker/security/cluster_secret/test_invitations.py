@@ -1,7 +1,5 @@
 """The invitation tokens that a node accepts."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Coroutine
 from typing import Any

@@ -1,7 +1,5 @@
 """New nodes join a secured cluster with a token, and nobody copies the secret."""
 
-from __future__ import annotations
-
 import os
 from unittest import mock
 

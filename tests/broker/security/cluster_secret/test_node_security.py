@@ -1,7 +1,5 @@
 """The periodic work of `NodeSecurity`."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock
 

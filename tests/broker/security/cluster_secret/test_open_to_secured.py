@@ -1,7 +1,5 @@
 """An open cluster becomes secured by restarts, while programs publish."""
 
-from __future__ import annotations
-
 import os
 import secrets
 import time

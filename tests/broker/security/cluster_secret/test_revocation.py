@@ -1,7 +1,5 @@
 """Revocations that begin in a file of a real node: the cluster secret, and the authorities for client certificates."""
 
-from __future__ import annotations
-
 import json
 import os
 import ssl

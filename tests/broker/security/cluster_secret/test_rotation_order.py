@@ -1,7 +1,5 @@
 """The checks before the cluster secret is rotated."""
 
-from __future__ import annotations
-
 import os
 from typing import Any
 

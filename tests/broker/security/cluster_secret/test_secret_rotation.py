@@ -1,7 +1,5 @@
 """Nodes replace their secret by themselves, in all orders in which their messages may come."""
 
-from __future__ import annotations
-
 import os
 import random
 from concurrent.futures import ThreadPoolExecutor

@@ -1,7 +1,5 @@
 """The secret of three real nodes is replaced while clients publish."""
 
-from __future__ import annotations
-
 import os
 import secrets
 from typing import Any

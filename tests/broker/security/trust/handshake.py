@@ -1,7 +1,5 @@
 """A client's handshake with a node, without a socket."""
 
-from __future__ import annotations
-
 import contextlib
 import ssl
 from types import SimpleNamespace

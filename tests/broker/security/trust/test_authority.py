@@ -1,7 +1,5 @@
 """Certificates that every node computes from the cluster's secret, and the file that holds it."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """The certificates that clients see."""
 
-from __future__ import annotations
-
 import ssl
 from datetime import UTC, datetime, timedelta
 from typing import Any

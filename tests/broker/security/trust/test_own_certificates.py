@@ -1,7 +1,5 @@
 """Certificates of the operator's own, as files of authorities have them, and as clients see them."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from datetime import UTC, datetime, timedelta

@@ -1,7 +1,5 @@
 """One group on three real hosts. The methods that begin with `do_` are the events of the timed model."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import ExitStack, suppress
 from unittest.mock import patch

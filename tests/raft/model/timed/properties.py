@@ -1,7 +1,5 @@
 """The properties of the timed model."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from nebula.broker.replicas.dormancy import IDLE_CHECK_INTERVAL_S

@@ -1,7 +1,5 @@
 """The scenarios of the timed model."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import product

@@ -1,7 +1,5 @@
 """Plays every history of a timed scenario."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from contextlib import ExitStack
 

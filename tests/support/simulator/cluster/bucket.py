@@ -1,7 +1,5 @@
 """A simulated object store: outages, slow and lost responses, requests that arrive late, and corrupt downloads."""
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 

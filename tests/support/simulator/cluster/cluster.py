@@ -10,8 +10,6 @@
 `settled.py` says what must hold at the end.
 """
 
-from __future__ import annotations
-
 import gc
 import hashlib
 import random

@@ -1,8 +1,6 @@
 """DamagedDisks: a world of whole nodes with unreadable sectors,
 and with files that are damaged during a power failure."""
 
-from __future__ import annotations
-
 from itertools import pairwise
 
 from nebula.storage.layout import NodeLayout

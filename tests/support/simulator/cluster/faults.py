@@ -4,8 +4,6 @@ Two rules keep it to what a cluster must survive. A disk loses what it had synce
 and the one before it has everything again. And every fault ends.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 

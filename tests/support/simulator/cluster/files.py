@@ -5,8 +5,6 @@
 3. Each descriptor reports a failed sync once, and the cache may drop what the disk does not have.
 """
 
-from __future__ import annotations
-
 import errno
 import math
 import os

@@ -10,8 +10,6 @@ No handover can allow for a later fault.
 So if one fault follows the other, the two runs are equal until the second can be noticed.
 """
 
-from __future__ import annotations
-
 import hashlib
 import random
 from collections import Counter

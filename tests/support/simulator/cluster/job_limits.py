@@ -1,7 +1,5 @@
 """A world of jobs whose operator pauses and limits a queue at random, while workers and nodes fail."""
 
-from __future__ import annotations
-
 import math
 from bisect import bisect_left
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ A failover may repeat any job, so the world checks the retry topic: each failure
 once, and not after its discard.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from contextlib import suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """Worlds of jobs whose keys are tenants. They check the promises of docs/tenants.md beside the job guarantees."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any

@@ -4,8 +4,6 @@ The workers use the real client. For Celery, `CeleryWorker` stands in for the po
 readers. The checks bear the numbers of its guarantees.
 """
 
-from __future__ import annotations
-
 from collections import Counter, deque
 from collections.abc import Iterator
 from contextlib import contextmanager

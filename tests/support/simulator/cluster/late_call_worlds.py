@@ -1,7 +1,5 @@
 """Worlds in which calls between nodes arrive late or twice. Together they make every call that changes state."""
 
-from __future__ import annotations
-
 import random
 from itertools import count, product
 

@@ -3,8 +3,6 @@
 A late call goes to the process that runs on the receiver's machine by then. Its response is lost.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping

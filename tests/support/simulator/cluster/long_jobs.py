@@ -1,7 +1,5 @@
 """A world of long jobs, whose workers stay alive while the nodes and the network fail. No job may start twice."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 

@@ -1,7 +1,5 @@
 """Machines and processes: a machine keeps its disk, a process has all the rest, and ends with it."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any

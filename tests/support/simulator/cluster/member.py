@@ -1,7 +1,5 @@
 """A member of a simulated cluster: a node on its machine, and the supervisor that starts it again."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from nebula.broker.node import NebulaNode

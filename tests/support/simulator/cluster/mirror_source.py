@@ -1,7 +1,5 @@
 """The source of a simulated cluster's mirror: a cluster of one node, and the client and the operator on each side."""
 
-from __future__ import annotations
-
 import copy
 import json
 import random

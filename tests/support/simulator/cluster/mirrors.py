@@ -7,8 +7,6 @@ while the mirror's nodes fail.
 - A verification of the records passes if and only if they are equal.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable
 from contextlib import suppress

@@ -8,8 +8,6 @@ Between most addresses, any number of bytes arrives at once. `SimulatedNetwork.s
 a bandwidth, which its connections share in turns.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections import deque

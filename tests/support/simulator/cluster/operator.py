@@ -1,7 +1,5 @@
 """Operators of a simulated cluster. They carry out the operations of storms (`nebula.testing.storm.operations`)."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any

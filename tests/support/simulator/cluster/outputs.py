@@ -5,8 +5,6 @@ times out, and loses nodes, and the programs are killed, or loop again after an 
 for over two weeks, with work left. In the end each input must have a copy.
 """
 
-from __future__ import annotations
-
 from typing import Any, ClassVar
 
 from nebula.errors.client import ClientError

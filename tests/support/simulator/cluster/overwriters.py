@@ -4,8 +4,6 @@ A node repeats its first write until that is confirmed, and then makes the secon
 A late copy of the first must not undo it.
 """
 
-from __future__ import annotations
-
 from itertools import count
 
 from twisted.internet.defer import Deferred, TimeoutError

@@ -6,8 +6,6 @@
 3. A node that is called safe to stop is stopped, and clients continue.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any, NamedTuple
 

@@ -5,8 +5,6 @@ Nothing fails in this world. So all records are stored, and the first copies of 
 Only a producer that gives up a connection may repeat records.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from math import inf
 from typing import Any, NamedTuple

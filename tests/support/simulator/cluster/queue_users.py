@@ -1,8 +1,6 @@
 """Programs that share a simulated queue, as in storms (`nebula.testing.storm.queue_users`):
 some write tasks, some work on them."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from nebula.errors.client import ClientError

@@ -1,7 +1,5 @@
 """The reactor of a simulated process: what nodes and clients use of Twisted's."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Callable, Iterator

@@ -1,8 +1,6 @@
 """A world in which a topic is restored while its replicas move and disks are lost.
 No offset may go to anything but its record."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 
 from nebula.client.core.connections.apis import PRODUCE

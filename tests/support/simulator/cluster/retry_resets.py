@@ -1,7 +1,5 @@
 """A world in which one queue's jobs keep failing while nodes fail, until an operator resets or deletes its group."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from typing import Any

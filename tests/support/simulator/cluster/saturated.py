@@ -1,7 +1,5 @@
 """Worlds whose commit budget or sync rounds are so small that most writes wait, and faults meet them there."""
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from unittest import mock
 

@@ -10,8 +10,6 @@ The end of the block heals everything, waits until the cluster is whole, and jud
 as in a `WholeWorld`. A scene takes half a second, and shows what random faults meet once in thousands of seeds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Sequence
 from contextlib import ExitStack
 from types import TracebackType

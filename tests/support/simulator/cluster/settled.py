@@ -1,7 +1,5 @@
 """When a simulated cluster is at rest, and what must hold of its replicas then."""
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from nebula.broker.node import NebulaNode

@@ -1,7 +1,5 @@
 """A world in which one fault meets workers whose jobs are so short that their acknowledgements are stored later."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any, ClassVar
 

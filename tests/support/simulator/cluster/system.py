@@ -4,8 +4,6 @@ A piece of a thread's work happens at one moment, and what it takes is added aft
 In between the reactor and other threads have their turns. A thread that sleeps lets the world go on meanwhile.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NoReturn

@@ -8,8 +8,6 @@
 Clients read all records through the bucket, and the usual checker compares them with what was acknowledged.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter, defaultdict
 from contextlib import contextmanager

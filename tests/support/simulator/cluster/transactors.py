@@ -1,8 +1,6 @@
 """Programs that write in transactions to a simulated cluster, by Kafka's protocol itself,
 and what must have become of their records."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 

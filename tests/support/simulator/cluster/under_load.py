@@ -5,8 +5,6 @@ when the traffic does. Nothing is broken here. So in each of these worlds, no no
 steady writer never waits longer than the world allows.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 from itertools import combinations

@@ -1,7 +1,5 @@
 """Users of a simulated cluster: programs that publish and read, with this project's client, over Kafka's protocol."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Awaitable
 from typing import TYPE_CHECKING, Any

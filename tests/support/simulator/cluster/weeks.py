@@ -10,8 +10,6 @@ A model of arrivals and positions gives these invariants, which are checked on a
 At the end, all that is old and finished must be gone, and each topic that is kept must be reported.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from nebula.model import TopicPartition

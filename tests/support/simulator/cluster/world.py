@@ -6,8 +6,6 @@ and `nebula.testing.history` finds nothing wrong in what clients saw.
 The same seed gives the same run: `WholeWorld(7).run()`. If it fails, the error's text ends with what happened last.
 """
 
-from __future__ import annotations
-
 import random
 
 from nebula.testing.history.tasks import RecordedTasks

@@ -1,8 +1,6 @@
 """Background work at simulated times: one job after the other.
 After a crash the jobs that have not begun are forgotten."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 

@@ -1,8 +1,6 @@
 """Retention in a simulated cluster: who wants records gone, jobs in simulated steps,
 and what must hold of a log's start."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING

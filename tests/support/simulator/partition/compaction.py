@@ -4,8 +4,6 @@ What must hold: the last record of every key is on every replica at its offset, 
 stay gone, no offset means two records, and all replicas end with the same keys and values.
 """
 
-from __future__ import annotations
-
 from typing import TYPE_CHECKING
 
 from nebula.broker.upkeep.cleaner import Cleaner

@@ -1,7 +1,5 @@
 """DamagedWorld: all nodes lose power while one lags, a file of another is damaged, and these two start first."""
 
-from __future__ import annotations
-
 from nebula.storage.layout import NodeLayout
 from tests.support.simulator.damage import damage, replace_bad_sectors
 from tests.support.simulator.partition.node import SimulatedNode

@@ -1,7 +1,5 @@
 """Full disks in a simulated world: they fill up at any moment, several at once, and get room again."""
 
-from __future__ import annotations
-
 import random
 from typing import TYPE_CHECKING
 

@@ -10,8 +10,6 @@ leave and fall silent; they ask any node that believes it coordinates, deposed o
   and the offsets that the coordinator has live.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable
 from typing import Any, cast
 

@@ -6,8 +6,6 @@ lost, repeated and reordered. Calls behave as on TCP: they keep their order, wai
 when their connection is reset.
 """
 
-from __future__ import annotations
-
 import json
 import random
 from collections import deque

@@ -1,7 +1,5 @@
 """One node of a simulated cluster with a single group: the production host of replicas over a simulated disk."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any

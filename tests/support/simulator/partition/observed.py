@@ -5,8 +5,6 @@ they notice what a comparison of logs cannot: a deposed leader's old answers, re
 committed, refused ones that are stored.
 """
 
-from __future__ import annotations
-
 import random
 from typing import TYPE_CHECKING, Any
 

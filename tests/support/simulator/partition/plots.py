@@ -1,8 +1,6 @@
 """Simulated clusters whose faults follow a plan.
 They reach moments that random faults meet once in thousands of seeds."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from nebula.broker.replicas.replica import Replica

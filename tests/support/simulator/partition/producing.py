@@ -9,8 +9,6 @@ hand over now and then.
 A turn of the reactor takes time here. Everything that reaches a node during a turn is carried out together at its end.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING

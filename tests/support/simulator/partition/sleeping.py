@@ -1,8 +1,6 @@
 """Leaders that are deposed and do not know it: their timers are late, and nobody reaches them.
 Meanwhile others lead and go on."""
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING

@@ -5,8 +5,6 @@ half is not on disk yet. A file may be closed once its sync was requested. Reque
 error, as it is in `nebula.broker.disk.commit`.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable
 from typing import Any

@@ -6,8 +6,6 @@ of an open or aborted transaction, and misses no committed one. A replica's last
 reaches the log's end when all transactions are over.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable
 from contextlib import suppress

@@ -7,8 +7,6 @@ the end, when all faults are over, replicas must be byte-equal, with every ackno
 was acknowledged. The same seed gives the same trace.
 """
 
-from __future__ import annotations
-
 import hashlib
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Seeded examples of backups to a directory."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.system.copies.machines import Backups, Targets, run_examples

@@ -1,7 +1,5 @@
 """Seeded examples of mirrors."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.system.copies.machines import run_examples

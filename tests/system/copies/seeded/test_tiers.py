@@ -1,7 +1,5 @@
 """Seeded examples of backups to the bucket of a tier, and of migrations."""
 
-from __future__ import annotations
-
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.system.copies.machines import Migrations, TieredBackups, run_examples

@@ -6,8 +6,6 @@ compared here although `DIFFERS` leaves them out elsewhere, and `IGNORED`, names
 It may also have `UNTIL`, name -> a condition on the response; that request is repeated until the condition holds.
 """
 
-from __future__ import annotations
-
 from importlib import import_module
 from pkgutil import iter_modules
 from typing import Any

@@ -1,7 +1,5 @@
 """The request bodies that the tables of cases share."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from typing import Any

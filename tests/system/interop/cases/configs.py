@@ -1,7 +1,5 @@
 """Configs: described and changed, most of it wrong in some way."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The consumer protocol of groups (KIP-848): invalid heartbeats, and descriptions of such a group."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """DeleteRecords, including invalid requests."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

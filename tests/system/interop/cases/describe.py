@@ -1,7 +1,5 @@
 """Cases that describe topics, disks, producers, resources and features, and that unregister nodes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Groups and their offsets."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.support.apis import Api

@@ -1,7 +1,5 @@
 """Metadata and what else describes the cluster."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.support.apis import Api

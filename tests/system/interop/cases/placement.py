@@ -1,7 +1,5 @@
 """Partitions, leaders and replicas: asked for, most of it wrong in some way. One broker each, so nothing can move."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

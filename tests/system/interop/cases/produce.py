@@ -1,7 +1,5 @@
 """Produce requests: accepted and refused batches, and idempotent producers."""
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterator
 

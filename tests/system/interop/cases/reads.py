@@ -1,7 +1,5 @@
 """Reading: fetches, offsets, epochs, configs."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.support.apis import Api

@@ -1,7 +1,5 @@
 """ApiVersions with the cluster and the node that the client means to reach (KIP-1242)."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

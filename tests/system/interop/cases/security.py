@@ -1,7 +1,5 @@
 """ACLs, tokens, quotas, SCRAM users and transactions, where none are configured."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.support.apis import Api

@@ -1,7 +1,5 @@
 """Fetch sessions (KIP-227), by name and by topic id."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -1,8 +1,6 @@
 """Share groups (KIP-932): members and offsets. `session` has the requests of one connection,
 with which a share session ends."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import count
 from typing import Any

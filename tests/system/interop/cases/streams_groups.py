@@ -1,8 +1,6 @@
 """The streams protocol of groups (KIP-1071): invalid heartbeats, mismatched topologies,
 and descriptions of such a group."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

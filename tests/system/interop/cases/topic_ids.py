@@ -1,8 +1,6 @@
 """Topics by their ids: Produce, Metadata, OffsetCommit and OffsetFetch;
 and what describes the cluster in new versions."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 
 from tests.support.apis import Api

@@ -1,7 +1,5 @@
 """Topics: made, refused, deleted."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from tests.support.apis import Api

@@ -1,7 +1,5 @@
 """A partition with transactions: the responses at both isolation levels, and the markers that an operator may write."""
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable, Iterator
 

@@ -1,8 +1,6 @@
 """Transactional producers in both protocol versions: the end of a transaction, fencing,
 and what consumers see meanwhile."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Plays one page of the last release's manual."""
 
-from __future__ import annotations
-
 import ast
 import json
 import os

@@ -4,8 +4,6 @@ A scene prepares the page's terminal, and yields the texts to replace in the pag
 machines. After the page it can run what the page only describes. A page without a scene gets `one_node`.
 """
 
-from __future__ import annotations
-
 import re
 import secrets
 import shlex

@@ -1,7 +1,5 @@
 """Compares what a release has stored with what the checkout finds."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

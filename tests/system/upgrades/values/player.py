@@ -5,8 +5,6 @@ Each release runs this file, so it imports only what all of them have.
 Programs run in forks, which saves the imports.
 """
 
-from __future__ import annotations
-
 import atexit
 import functools
 import importlib

@@ -1,7 +1,5 @@
 """Runs steps on a node of a release, and reads what the node has stored."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

@@ -3,8 +3,6 @@
 For a new kind of stored data, add a step, and set its `since` to the level in development.
 """
 
-from __future__ import annotations
-
 import json
 import shlex
 from typing import Any, NamedTuple

@@ -1,7 +1,5 @@
 """The jobs that a worker has locked in one partition of a queue, and the acknowledgements that it has to send."""
 
-from __future__ import annotations
-
 import math
 from operator import countOf
 from typing import TYPE_CHECKING

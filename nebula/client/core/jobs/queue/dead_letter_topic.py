@@ -4,8 +4,6 @@ A worker checks when it starts. A loop checks only before a last attempt or a re
 failing jobs creates no topic. Both check again if a leader reports that the topic is missing.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import Any, Protocol
 

@@ -5,8 +5,6 @@ wait only briefly while the worker has jobs. A finished job is accepted again un
 its lock was lost. `running_locks` has the rules for the jobs that are still running.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence

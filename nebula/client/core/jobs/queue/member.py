@@ -6,8 +6,6 @@ A record is accepted when the program has processed it: when its loop asks for t
 gets the record.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Mapping, Sequence, Set

@@ -9,8 +9,6 @@ Rules:
 3. Only success is handled here. After a refusal, the next fetches use ShareFetch.
 """
 
-from __future__ import annotations
-
 import math
 from functools import partial
 from typing import Protocol

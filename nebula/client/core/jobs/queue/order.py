@@ -5,8 +5,6 @@ of the first topic, then each of the second, and so on. A fetch that brings jobs
 without jobs, the worker waits for all topics at once, as any other does.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 

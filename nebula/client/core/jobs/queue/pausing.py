@@ -1,7 +1,5 @@
 """Pauses a queue for its handlers, when they raise `PauseQueue`."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable
 

@@ -8,8 +8,6 @@ fetch then also replaces the waiting jobs that are expected to start before its 
 returns the surplus at once.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable
 

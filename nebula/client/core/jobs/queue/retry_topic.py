@@ -1,7 +1,5 @@
 """A queue's retry topic, in which failed jobs wait as schedules. `nebula.records.retries` is their format."""
 
-from __future__ import annotations
-
 import math
 import shlex
 from collections.abc import Callable

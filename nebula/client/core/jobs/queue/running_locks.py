@@ -12,8 +12,6 @@ Rules:
 4. Jobs that have not started are not reclaimed, because another worker may have run them meanwhile.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, Protocol
 

@@ -6,8 +6,6 @@ scheduler fetches nothing else, and takes it once no job is left. If that takes 
 until the long jobs have ended, and then waits twice as long, up to `MAX_DRAIN_S`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Sequence
 from operator import attrgetter

@@ -5,8 +5,6 @@ record that it does not acknowledge goes to another member. There is a session w
 flight at a time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Sequence
 from typing import TYPE_CHECKING, cast
 

@@ -1,7 +1,5 @@
 """The `JobSource` of a queue: it holds no more jobs than its worker wants, and lets failed ones wait in the broker."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Container
 from operator import attrgetter, countOf
