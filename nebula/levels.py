@@ -11,7 +11,8 @@ Nodes of several releases work together while a cluster is upgraded one node at 
    This cannot be undone.
 
 A release runs only beside those from `OLDEST` on, and has no branch for lower levels. An older cluster is raised to
-`OLDEST` when its nodes start (`nebula.old_formats`).
+`OLDEST` when its nodes start (`nebula.old_formats`). Clients and commands refuse older nodes too. Only a backup and
+a mirror read from them, as they do from Kafka.
 
 Code that depends on a level has a named constant below, and checks `ClusterView.finalized(NAME)`,
 or `ClusterState.finalized` where there is no view.
@@ -26,53 +27,13 @@ Level = int
 LEVEL_FEATURE = "nebula.level"
 """The name under which clients see the finalized level, as a feature (KIP-584)."""
 
-OLDEST: Level = 9
-"""The lowest level at which this release serves, and that of the oldest release that it runs beside."""
-OLDEST_VERSION = "0.7.0"
-TENTH: Level = 10
-"""Version 0.8.0."""
-NEWEST: Level = TENTH
+OLDEST: Level = 10
+"""The lowest level at which this release serves, and that of the oldest release whose nodes it works with."""
+OLDEST_VERSION = "0.8.0"
+ELEVENTH: Level = 11
+"""Version 0.9.0."""
+NEWEST: Level = ELEVENTH
 """The highest level that this release supports."""
-
-RELAYED_REQUESTS: Level = TENTH
-"""Nodes execute the requests of a console user's client for their peers. Two nodes that support it use it at once."""
-DEFAULT_LETTERS: Level = TENTH
-"""A dead letter topic lists the topics whose records it has copies of, and the peer calls that turn retries into
-letters. Below it, only the groups that ask for copies get them."""
-CLUSTER_AUTH: Level = TENTH
-"""The cluster's state says whether clients must authenticate, and every node follows it."""
-COUNTED_JOINS: Level = TENTH
-"""A join token admits a number of nodes, which the controller counts."""
-UNREAD_RETENTION: Level = TENTH
-"""On every node, the retention that nobody has set keeps unread records and dead letters."""
-FAIR_QUEUES: Level = TENTH
-"""The group configs that let keys take turns and limit their running jobs, and the peer call for that limit."""
-SCHEDULE_LOOKUP: Level = TENTH
-"""The peer call that finds a pending schedule by its ID."""
-RETENTION_PREVIEW: Level = TENTH
-"""The peer calls that find out what other retention limits would delete."""
-JOB_KEYS: Level = TENTH
-"""Jobs are counted and selected by their keys, and those that wait in a queue's partitions can be discarded."""
-
-# Clients and commands also talk to clusters of older releases. From these levels on, such a cluster has a feature.
-# Levels 1 to 3 are version 0.1.0, and each later one is the next minor version.
-
-DRAIN_ORDER: Level = 5
-"""The controller carries out the draining of a node."""
-SCHEDULES: Level = 6
-"""Schedule topics."""
-TIER_GRACE: Level = 7
-"""The objects of deleted records stay in the bucket for a grace period."""
-BACKUP_TIME: Level = 7
-"""The controller records the time of the last complete backup."""
-RECURRING_SCHEDULES: Level = 8
-"""The declarations and progress records of recurring schedules."""
-JOB_STEERING: Level = 9
-"""Jobs can be listed and steered, and selected dead letters resent."""
-OWNED_RETRIES: Level = 9
-"""The configs of a retry topic name its group, whose coordinator creates it and discards its retries."""
-QUEUE_LIMITS: Level = 9
-"""The group configs that pause and limit a queue."""
 
 
 def level_of(hello: Mapping[str, Any]) -> Level:

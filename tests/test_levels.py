@@ -1,4 +1,4 @@
-"""The level that a node supports, and the level of each released feature."""
+"""The level that a node supports."""
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -6,21 +6,8 @@ from nebula import levels
 
 TIER = "quick"
 
-RELEASED = {
-    5: "DRAIN_ORDER",
-    6: "SCHEDULES",
-    7: "TIER_GRACE BACKUP_TIME",
-    8: "RECURRING_SCHEDULES",
-    9: "JOB_STEERING OWNED_RETRIES QUEUE_LIMITS",
-}
-
 
 class LevelTests(SynchronousTestCase):
-    def test_released_features_keep_their_levels(self):
-        """If this failed, a client would misjudge what a cluster of an older release can do."""
-        expected = {name: level for level, names in RELEASED.items() for name in names.split()}
-        self.assertEqual({name: getattr(levels, name) for name in expected}, expected)
-
     def test_level_of_a_hello(self):
         """If this failed, a node would be sent calls that its release does not know."""
         hellos = [{}, {"run": 0}, {"level": 5, "run": 0}, {"level": 1, "run": 0}, {"level": 0}, {"level": "5"}]

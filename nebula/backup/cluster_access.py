@@ -35,8 +35,9 @@ from nebula.cluster.shares.records import pack_spans, unpack_spans
 from nebula.cluster.shares.spans import StoredSpan
 from nebula.concurrency import map_concurrently
 from nebula.errors.client import ClientError, ConnectError, TimedOut, TopicExists, from_kafka
-from nebula.levels import BACKUP_TIME, OWNED_RETRIES
+from nebula.levels import OLDEST
 from nebula.model import InvalidBatch, Offset, TopicPartition
+from nebula.old_formats.backups import names_retry_owners
 from nebula.records.batch import Header
 from nebula.records.legacy import in_format_v2
 from nebula.records.record import Record
@@ -218,7 +219,7 @@ class ClusterAccess:
 
     def record_backup(self, made: str) -> None:
         """Tell the cluster that it has a complete backup, if it keeps that time. :raises ClientError: it refuses."""
-        if self.level() >= BACKUP_TIME:
+        if self.level() >= OLDEST:
             *others, last = (node.id for node in self.client.nodes() if node.running)
             for node in others:
                 with suppress(ClientError):
@@ -427,7 +428,7 @@ class ClusterAccess:
 
     def has_retry_owners(self) -> bool:
         """Whether retry topics name their groups. Unlike `level`, this needs no permission."""
-        return self._run(lambda deadline: cluster_level(self._core.cluster, deadline)) >= OWNED_RETRIES
+        return names_retry_owners(self._run(lambda deadline: cluster_level(self._core.cluster, deadline)))
 
     def set_share_offsets(
         self,

@@ -76,7 +76,7 @@ def defaults_to_set(cluster: ClusterAccess, catalog: Catalog, notes: list[str]) 
     """The backup's cluster-wide configs, without a grace period that is shorter than that of a cluster with a tier.
     The bucket may have the only copy of records that this cluster has deleted."""
     defaults = dict(catalog.defaults)
-    if GRACE_PERIOD.name not in defaults or cluster.level() < GRACE_PERIOD.since:
+    if GRACE_PERIOD.name not in defaults or not cluster.level():
         return defaults
     with suppress(NotAuthorised):  # this user cannot set them either
         target_ms = int(in_force(GRACE_PERIOD, cluster.defaults()))

@@ -55,8 +55,8 @@ from nebula.errors.client import (
     NotAuthorised,
     OffsetOutOfRange,
 )
-from nebula.levels import SCHEDULES
 from nebula.model import Offset, TopicPartition
+from nebula.old_formats.backups import lists_schedules_as_ordinary
 from nebula.records.schedules import target_of
 
 WAS_MIRRORED = "mirror"
@@ -695,8 +695,8 @@ def _describe_topic(
 
 
 def _lists_as_schedules(cluster: ClusterAccess, name: str) -> bool:
-    """Whether the cluster's listing allows for a schedule topic. Kafka and release 0.4.0 do not tell them apart."""
+    """Whether the cluster's listing allows for a schedule topic."""
     try:
-        return name not in cluster.client.topics() or cluster.level() in (0, SCHEDULES)
+        return name not in cluster.client.topics() or lists_schedules_as_ordinary(cluster.level())
     except NotAuthorised:  # a backup of some topics needs no permission on the cluster
         return True

@@ -61,7 +61,6 @@ from nebula.cluster.equality import (
     records_between,
 )
 from nebula.errors.client import ClientError, InvalidConfig, OutOfOrderSequence
-from nebula.levels import SCHEDULES
 from nebula.model import Offset, TopicPartition
 from nebula.records.record import Record, build_batch
 from nebula.records.retries import GROUP_CONFIG, without_owner
@@ -705,8 +704,8 @@ def _mark_if_ordinary(name: str, saved: CatalogTopic) -> CatalogTopic:
 
 
 def _applicable_configs(own: dict[str, str], topic: TopicToRestore, cluster: ClusterAccess) -> dict[str, str]:
-    """A topic's configs, without those that its new name or the cluster's level rules out."""
-    if ORDINARY in own and (not target_of(topic.into) or cluster.level() < SCHEDULES):
+    """A topic's configs, without those that its new name rules out, or that Kafka lacks."""
+    if ORDINARY in own and (not target_of(topic.into) or not cluster.level()):
         own = {key: value for key, value in own.items() if key != ORDINARY}
     if GROUP_CONFIG in own and (topic.into != topic.name or not cluster.has_retry_owners()):
         own = without_owner(own)

@@ -1,6 +1,6 @@
 """Makes the copy of a schedule topic agree with the copy of its target, before it delivers anything.
 
-`nebula.records.schedule_history` finds the differences. From level 7 on, the nodes do this work after a promotion.
+`nebula.records.schedule_history` finds the differences. After a promotion, the nodes do this work.
 
 The config `UNRECONCILED` stops deliveries and compaction meanwhile. Its value has all that `reconcile` needs,
 so an interrupted run can be repeated, also after producers have written to the target.
@@ -16,7 +16,7 @@ from itertools import chain
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.client import Message, NebulaClient
 from nebula.cluster.configs import UNRECONCILED
-from nebula.cluster.mirrors import MIRROR, mirror_origin
+from nebula.cluster.mirrors import MIRROR
 from nebula.errors.client import ClientError, InvalidConfig
 from nebula.model import Offset
 from nebula.records.record import Record
@@ -27,19 +27,6 @@ from nebula.records.schedules import delivery_mark, schedule_topic
 def _config(client: NebulaClient, topic: str, name: str) -> str:
     config = client.topic_configs(topic).get(name)
     return "" if config is None else config.value or ""
-
-
-def hold_mirror(client: NebulaClient, target: str) -> None:
-    """Keep a mirrored schedule topic from delivering after its promotion, until `reconcile`.
-
-    :raises ClientError: that failed.
-    """
-    name = schedule_topic(target)
-    ends = [end for _partition, (_start, end) in sorted(client.offsets(target).items())]
-    sources = [mirror_origin({MIRROR: _config(client, each, MIRROR)}) for each in (target, name)]
-    if all(mirror for mirror, _topic_id in sources):  # otherwise the ends may include the records of producers
-        copy = TargetCopy(target, sources[0][1], sources[1][1], ends)
-        client.alter_topic_configs(name, {UNRECONCILED: copy.encode()})
 
 
 def reconcile(client: NebulaClient, targets: Iterable[str]) -> Reconciliation:

@@ -43,7 +43,7 @@ def revoke_schedules(client: NebulaClient, prefix: str, task_ids: Sequence[str])
 
 
 def pending_schedules(client: NebulaClient, schedules: str, ids: Sequence[bytes]) -> dict[bytes, Message]:
-    """The records of these pending schedules. A node of 0.5.0, or one that no longer leads the topic, finds none."""
+    """The records of these pending schedules. A node that no longer leads the topic finds none."""
     core, tp, target = client._core, TopicPartition(schedules, 0), target_of(schedules)
 
     async def find(deadline: float) -> dict[bytes, Message]:

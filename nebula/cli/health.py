@@ -1,7 +1,7 @@
 """The health of partitions and the lag of groups, as `topic`, `explain`, `doctor` and `group lag` show them.
 
 Both come from the nodes' reports, so that the commands agree with the console and the HTTP API.
-Kafka's APIs are the fallback: for Apache Kafka, for earlier releases, and for a user who may not read the reports.
+Kafka's APIs are the fallback: for Apache Kafka, and for a user who may not read the reports.
 """
 
 import time
@@ -16,7 +16,6 @@ from nebula.cli.terminal import TERMINAL
 from nebula.operations import report_paths
 from nebula.operations.nodes import list_nodes
 from nebula.operations.reports import fetch_report, fetch_report_rows
-from nebula.operations.upgrade import has_first_release, upgrade_levels
 
 if TYPE_CHECKING:
     from nebula.broker.admin.responses.groups import GroupResponse
@@ -54,11 +53,7 @@ def with_reported_isr(client: NebulaClient, topics: list[TopicInfo], names: Mapp
     :param names: the result of `node_names`.
     """
     with TERMINAL.leaving_out("which running replicas are not in sync"):
-        if (
-            names
-            and _apply_reported_isr(client, topics, names) != topics
-            and not has_first_release(upgrade_levels(client))
-        ):
+        if names and _apply_reported_isr(client, topics, names) != topics:
             time.sleep(RECHECK_S)
             return _apply_reported_isr(client, topics, names)
     return topics

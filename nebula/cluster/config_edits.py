@@ -22,7 +22,7 @@ from nebula.cluster.configs import (
     validate_together,
 )
 from nebula.cluster.group_configs import SHARE_DEFAULTS
-from nebula.levels import TIER_GRACE, Level
+from nebula.levels import Level
 from nebula.wire.queue_restrictions import NOW, PAUSED, PAUSED_UNTIL
 
 Edit = tuple[str, str, str | None]
@@ -56,7 +56,6 @@ GRACE_PERIOD = Definition(
     name="nebula.tier.grace.ms",
     type="long",
     default="86400000",
-    since=TIER_GRACE,
     doc="How long the objects of tiered storage stay in the bucket after their records or their topic were deleted.",
 )
 CLUSTER_ALONE: dict[str, Definition] = {each.name: each for each in (PRODUCER_EXPIRATION, LETTER_TOPICS, GRACE_PERIOD)}

@@ -133,8 +133,7 @@ _PARSERS: dict[str, Callable[[Definition, str], ConfigValue]] = {
 }
 
 # `NAME TYPE` and the other fields of `Definition` open an entry, and its doc follows. An int goes up to 2**31 - 1
-# unless it says otherwise, a boolean may be false or true, and `max` is the largest long. `default` and
-# `since` are required.
+# unless it says otherwise, a boolean may be false or true, and `max` is the largest long. `default` is required.
 _TABLE = f"""
 segment.bytes int default=8388608 low=1024 fast_path=true broker=log.segment.bytes
   Size at which the log rolls to a new segment file. Retention deletes whole segments. If this size is 1 MiB or more, the first segment that a partition ever writes rolls at 6 to 100 % of it, so that partitions do not all roll at once.
@@ -239,7 +238,7 @@ nebula.retries.start.offsets string default= fast_path=true
   Set by the nodes on a retry topic when its group is deleted: the offset in each partition at which a later group of that name begins.
 errors.deadletterqueue.group.enable boolean default=false choices=true,false fast_path=true
   Whether share groups may write their dead letters to the topic.
-nebula.letters.topics list default= since=10 fast_path=true
+nebula.letters.topics list default= fast_path=true
   Set by the nodes on a dead letter topic: the topics whose records it has copies of. Only users who may read them all may read it.
 confluent.key.schema.validation boolean default=false choices=true,false
   Whether each non-null key must refer to a schema of the subject TOPIC-key in the registry.

@@ -14,7 +14,6 @@ from nebula.cluster.shares.settings import (
     duration_ms,
 )
 from nebula.cluster.topics import validate_name
-from nebula.levels import FAIR_QUEUES
 from nebula.records.letters import LETTER_PREFIX, LETTERS_ALLOWED, letter_topic
 from nebula.records.schedules import DUE_MS
 from nebula.wire.queue_restrictions import (
@@ -202,12 +201,12 @@ RESTRICTIONS = (
         "It cannot be 0. -1 means no limit.",
     ),
     Definition(
-        name=FAIR_KEYS, type="boolean", default="false", choices=("true", "false"), since=FAIR_QUEUES,
+        name=FAIR_KEYS, type="boolean", default="false", choices=("true", "false"),
         doc="Whether the keys of the share group's records take turns. The next record is then the oldest of the key "
         "with the fewest acquired records.",
     ),
     Definition(
-        name=MAX_RUNNING_PER_KEY, type="int", default="-1", low=-1, high=INT32_MAX, since=FAIR_QUEUES,
+        name=MAX_RUNNING_PER_KEY, type="int", default="-1", low=-1, high=INT32_MAX,
         doc=f"Like `{MAX_RUNNING}`, for the records of each key. With this limit, keys take turns as with "
         f"`{FAIR_KEYS}`.",
     ),

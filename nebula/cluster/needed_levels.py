@@ -9,7 +9,6 @@ from typing import assert_never
 
 from nebula.cluster.access.auth_modes import SetAuthMode
 from nebula.cluster.access.register import AccessCommand
-from nebula.cluster.access.tokens import AddCountedJoinToken, UseJoinToken
 from nebula.cluster.commands import (
     AddPartitions,
     AllocateProducerIds,
@@ -35,8 +34,6 @@ from nebula.cluster.configs import DEFINITIONS
 from nebula.cluster.group_configs import GROUPS
 from nebula.cluster.mirrors import MirrorCommand
 from nebula.levels import (
-    CLUSTER_AUTH,
-    COUNTED_JOINS,
     OLDEST,
     Level,
 )
@@ -46,17 +43,13 @@ SCOPES = {"topic": DEFINITIONS, "broker": BROKER, "cluster": CLUSTER, "group": G
 AnyLevelCommand = (
     AccessCommand | AddPartitions | AllocateProducerIds | AllocateProducerIdsFrom | DeleteTopic | FinalizeLevel
     | FinishReassign | ForgetTier | MirrorCommand | Reassign | RecordBackup | RecordTierStore | RecreatePartition
-    | RegisterNode | SetDrained | UnregisterNode
+    | RegisterNode | SetAuthMode | SetDrained | UnregisterNode
 )  # fmt: skip
 """The commands that wait for no level. The proposer of `FinalizeLevel` checks that all nodes support it."""
 
 
 def needed_level(command: Command) -> Level:
     """The lowest level at which all nodes carry out this command in the same way."""
-    if isinstance(command, SetAuthMode):
-        return CLUSTER_AUTH
-    if isinstance(command, AddCountedJoinToken | UseJoinToken):
-        return COUNTED_JOINS
     if isinstance(command, CreateTopic | SetConfigs):
         return level_of_configs("topic", command.configs)
     if isinstance(command, EditConfigs):

@@ -126,7 +126,7 @@ NEB-1211 NewerData
   do: Start the node with the newer release. A rollback is not possible after `nebula upgrade`.
 NEB-1212 ReleaseTooOld
   what: A node's release does not support the level that its cluster has finalized, or is too old to run beside this release.
-  do: Install the other nodes' release on a node that `nebula doctor` names. To upgrade from before 0.7.0, stop all nodes first.
+  do: Install the other nodes' release on a node that `nebula doctor` names. To upgrade from before 0.8.0, stop all nodes first.
 NEB-1213 AddressUnavailable again
   what: The node is to listen on an address that the machine does not have at present. It exits with status 75, and systemd restarts it.
   do: Compare --host and the listeners with `ip address`. If the address comes up late, as with DHCP or a VPN, no action is needed.

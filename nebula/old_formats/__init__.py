@@ -1,4 +1,4 @@
-"""The stored formats of releases before 0.7.0, and their conversion to today's. No other package knows them.
+"""The stored formats of releases before 0.8.0, and their conversion to today's. No other package knows them.
 
 A function here takes what was read from a file or an object, in any format, and returns today's. Nothing here writes or
 imports a reader: the code that owns a format calls in, and then sees only the current one.

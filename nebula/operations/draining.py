@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 from nebula.broker.admin.node_plans import NamedNode, check_removable, plan_drain_moves
 from nebula.errors.client import ClientError, NotAuthorised
-from nebula.levels import DRAIN_ORDER
 from nebula.operations.errors import OperationFailed
 from nebula.operations.feedback import Feedback
 from nebula.operations.nodes import racks, send_to_controller
@@ -56,7 +55,7 @@ def drain_node(
     elif not is_marked and len(voters := _controller_voters(client)) == 2 and node.id in voters:
         raise OperationFailed(
             f"{node.name} has no replicas, but is one of the controller's two voters, and stopping it would stop "
-            "the cluster. Rerun this command as an administrator after `nebula upgrade`"
+            "the cluster. Rerun this command as an administrator"
         )
 
 
@@ -74,10 +73,9 @@ def remove_node(client: NebulaClient, node: NamedNode, *, dry_run: bool = False)
 
 
 def _mark_drained(client: NebulaClient, nodes: Sequence[NamedNode], node: NamedNode, feedback: Feedback) -> bool:
-    """Keep new replicas off a node. Return False if the cluster's level or the user's ACLs do not allow that."""
+    """Keep new replicas off a node. Return False for Kafka, or if the user's ACLs do not allow that."""
     with suppress(NotAuthorised):
-        levels = upgrade_levels(client)
-        if levels is not None and levels["finalized"] >= DRAIN_ORDER:
+        if upgrade_levels(client) is not None:
             send_to_controller(client, nodes, "drain", node.name)
             return True
     feedback.note(

@@ -19,8 +19,6 @@ class Invitation(NamedTuple):
     token: JoinToken
     peers: str
     """The value of `--peers` for a new node."""
-    is_counted: bool
-    """Whether the token is limited to its number of nodes. That needs a finalized upgrade."""
 
 
 def create_token(client: NebulaClient, feedback: Feedback, nodes: int = 1) -> Invitation:
@@ -38,12 +36,10 @@ def create_token(client: NebulaClient, feedback: Feedback, nodes: int = 1) -> In
     if authority is None:
         raise OperationFailed("the cluster is not secured, so new nodes need no token")
     token = JoinToken.make(authority)
-    counting = [node for node, report in reports if report.get("counts_joins")]
-    value = f"{token.digest} {nodes}" if counting and nodes > 1 else token.digest
-    client.order((counting or [reports[0][0]])[0].id, f"invite/{token.id}", value)
+    client.order(reports[0][0].id, f"invite/{token.id}", f"{token.digest} {nodes}")
     names = {node.id: node.name for node in list_nodes(client, feedback)}
     peers = (f"{names.get(node.id, node.id)}:{text_of((node.host, report['port']))}" for node, report in reports)
-    return Invitation(token, ",".join(peers), bool(counting))
+    return Invitation(token, ",".join(peers))
 
 
 def list_tokens(client: NebulaClient, feedback: Feedback) -> list[JoinTokenRow]:

@@ -19,8 +19,6 @@ def create_mirror(
     client: NebulaClient, name: str, *, topics: str, groups: str, access: bool, users: bool, readopt: bool
 ) -> None:
     """Create a mirror, or change its options, which the help of `nebula mirror create` explains."""
-    if not nodes_finish_promotions(client) and users:  # both came with level 7, and older nodes would ignore `users`
-        raise OperationFailed("the cluster's level is too low for --users. Run `nebula upgrade`")
     send_operation(
         client, "create", name=name, topics=topics, groups=groups, access=access, users=users, readopt=readopt
     )
@@ -39,19 +37,14 @@ def verify_mirror(client: NebulaClient, name: str, accept: Sequence[str], compar
         )
     request = json.dumps({"name": name, "job": uuid.uuid4().hex, "accept": accept, "records": compare_records})
     while True:  # the node delays each response, so the loop needs no pause
-        report = _fetch_report(client, report_paths.MIRROR_VERIFICATION + request, "`nebula mirror verify`")
+        report = _fetch_report(client, report_paths.MIRROR_VERIFICATION + request)
         if report["verification"] is not None:
             return report["verification"]
 
 
-def nodes_finish_promotions(client: NebulaClient) -> bool:
-    """Return whether the nodes reconcile schedules and reserve schema IDs after a promotion (from level 7 on)."""
-    return bool(_fetch_report(client, report_paths.MIRRORS, "mirrors").get("finishes_promotions"))
-
-
 def statuses(client: NebulaClient, name: str | None = None) -> list[MirrorStatus]:
     """Return the status of one mirror, or of all. :raises OperationFailed: there is no such mirror."""
-    report = _fetch_report(client, report_paths.MIRRORS, "mirrors")
+    report = _fetch_report(client, report_paths.MIRRORS)
     found = [each for each in report["mirrors"] if name in (None, each["name"])]
     if name is not None and not found:
         known = ", ".join(each["name"] for each in report["mirrors"]) or "none"
@@ -72,15 +65,14 @@ def send_operation(client: NebulaClient, operation: str, **fields: Any) -> None:
                 raise
 
 
-def _fetch_report[ReportT](client: NebulaClient, path: ReportPath[ReportT], feature: str) -> ReportT:
-    """:raises OperationFailed: the cluster does not have that report, or refuses it."""
-    from nebula.client.reports import UnknownReport, require_report
+def _fetch_report[ReportT](client: NebulaClient, path: ReportPath[ReportT]) -> ReportT:
+    """:raises OperationFailed: the cluster is not Nebula, or refuses the report."""
+    from nebula.client.reports import require_report
 
     try:
         report = require_report(client, path)
     except InvalidRequest as refused:
-        advice = f"the node that answered runs a release without {feature}. Upgrade the cluster first"
-        raise OperationFailed(advice if isinstance(refused, UnknownReport) else refused.text) from None
+        raise OperationFailed(refused.text) from None
     if report is None:
         raise OperationFailed("this cluster is not Nebula. Pass the address of the cluster that follows, with -b")
     return report

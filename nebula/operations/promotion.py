@@ -9,7 +9,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from typing import TYPE_CHECKING, Any
 
-from nebula.broker.mirrors.comparison import obstacle_details
 from nebula.cluster.configs import FENCED, UNFINISHED, UNRECONCILED
 from nebula.cluster.mirrors import SOURCE_HAS_NO_FENCE, SOURCE_IS_SILENT
 from nebula.errors.client import ClientError
@@ -18,7 +17,7 @@ from nebula.model import TopicPartition
 from nebula.operations import mirrors
 from nebula.operations.errors import OperationFailed
 from nebula.operations.feedback import Feedback
-from nebula.operations.schedules import promotion_state, reconcile_schedules
+from nebula.operations.schedules import promotion_state
 from nebula.platforms import POSIX
 from nebula.records.retries import PREFIX as RETRY_PREFIX
 from nebula.records.retries import TOPICS_CONFIG
@@ -43,7 +42,7 @@ def promote_mirror(
     fence: bool | None,
     accept: Sequence[str],
 ) -> None:
-    """Hold the schedules, fence the source, promote the mirror, and reconcile the schedules.
+    """Fence the source, promote the mirror, and wait until the nodes have reconciled its schedules.
 
     :param fence: None fences the source if it is Nebula.
     :raises OperationFailed: the mirror is not promoted, its schedules are not reconciled, or its source stays open.
@@ -54,12 +53,8 @@ def promote_mirror(
         if fence:
             risk = f"Unless its topics have {FENCED}, it may have newer records that are not here"
             feedback.note(f"warning: this run has not fenced the source. {risk}")
-        targets = _promoted_targets(client, mirror)
-        _await_nodes(client, map(schedule_topic, targets), feedback)
-        reconcile_schedules(client, targets, feedback)  # below level 7, the first command may have been killed
+        _await_nodes(client, map(schedule_topic, _promoted_targets(client, mirror)), feedback)
         return
-    schedules = MirroredSchedules(client, feedback)
-    schedules.hold(mirror)
     with _signals_as_interrupts(), SourceFence(client, name, fence, feedback) as source:
         source.extend(mirror, may_fail=now and fence is None)
         if now:
@@ -70,25 +65,22 @@ def promote_mirror(
                 mirror,
                 wait,
                 lambda: {"accept": accept, "fenced": source.is_wanted},
-                [schedules.hold, source.extend],
+                source.extend,
                 feedback,
             )
     opened = f"{_format_topic_count(mirror)} open to producers"
     if now:
-        if not schedules.is_done_by_nodes:
-            _reserve_schema_ids(client, mirror["partitions"], feedback)
         outcome = f"promoted {name} without waiting: {opened}; {_last_known_lag(mirror)}"
     else:
         outcome = f"promoted {name}: {opened}. Start the clients with this cluster's address"
-    # A cluster below level 6 does not keep the report of a promotion.
-    for line in _promotion_report(client, name) or ([] if now else mirror.get("report", [])):
+    for line in _promotion_report(client, name):
         feedback.note(printable(line))
     feedback.note(outcome)
     _protect_foreign_schema_ids(client, mirror["partitions"], feedback)
     if now:
         _note_lagging_topics(mirror, feedback)
     _note_paused_schedules(client, mirror, feedback)
-    schedules.reconcile()
+    _await_nodes(client, _schedule_topics(mirror), feedback)
     if source.failure:
         raise OperationFailed(f"{name} is promoted, but its source still accepts records: {source.failure}")
 
@@ -101,14 +93,12 @@ def delete_mirror(client: NebulaClient, name: str, feedback: Feedback, *, dry_ru
     if dry_run:
         feedback.note(f"would delete mirror {name}{opened}; add --yes to do it")
         return
-    schedules = MirroredSchedules(client, feedback)
-    schedules.hold(mirror)
     mirrors.send_operation(client, "delete", name=name)
     # A registry that has caught up stays equal to its source, so that another mirror can adopt it.
     _reserve_schema_ids(client, (row for row in mirror["partitions"] if row["lag_records"] != 0), feedback)
     feedback.note(f"deleted mirror {name}{opened}")
     _note_paused_schedules(client, mirror, feedback)
-    schedules.reconcile()
+    _await_nodes(client, _schedule_topics(mirror), feedback)
 
 
 @contextmanager
@@ -237,7 +227,7 @@ class SourceFence(AbstractContextManager["SourceFence"]):
         :param may_fail: the promotion is urgent, and goes ahead without the fence.
         """
         topics = {row["topic"] for row in mirror["partitions"]}
-        is_reopened = any(each["kind"] == "fence" for each in obstacle_details(mirror))
+        is_reopened = any(each["kind"] == "fence" for each in mirror["obstacle_details"])
         if not self.is_wanted or (not is_reopened and topics <= self.topics):
             return
         self.topics |= topics
@@ -271,46 +261,10 @@ class SourceFence(AbstractContextManager["SourceFence"]):
             self._feedback.note(f"warning: topics at the source may be fenced. To open one, delete its config {FENCED}")
 
 
-class MirroredSchedules:
-    """The schedule topics of a mirror that is about to end. A failure with one of them does not prevent that.
-
-    From level 7 on, the nodes hold and reconcile them, and the command only waits for that.
-    """
-
-    def __init__(self, client: NebulaClient, feedback: Feedback) -> None:
-        self._client = client
-        self._feedback = feedback
-        self._held: dict[str, list[int | None]] = {}
-        """By target, the ends of its partitions when its schedule topic was last held."""
-        self._failures: dict[str, str] = {}
-        self._targets: set[str] = set()
-        self.is_done_by_nodes = mirrors.nodes_finish_promotions(client)
-
-    def hold(self, mirror: MirrorStatus) -> None:
-        """Keep the schedule topics from delivering until `reconcile`."""
-        from nebula.backup.schedule_reconciliation import hold_mirror
-
-        topics = {row["topic"] for row in mirror["partitions"]}
-        self._targets = topics.intersection(map(target_of, topics))
-        if self.is_done_by_nodes:
-            return
-        for target in sorted(self._targets):
-            ends = [row["end"] for row in mirror["partitions"] if row["topic"] == target]
-            try:
-                if self._held.get(target) != ends:
-                    hold_mirror(self._client, target)
-                    self._held[target] = ends
-            except ClientError as failed:
-                self._failures[target] = failed.text or failed.what
-
-    def reconcile(self) -> None:
-        _await_nodes(self._client, map(schedule_topic, sorted(self._targets)), self._feedback)
-        failures = [
-            f"the schedules of {target}, whose last deliveries may be lost or repeated ({why})"
-            for target, why in self._failures.items()
-            if target not in self._held
-        ]
-        reconcile_schedules(self._client, list(self._held), self._feedback, failures)
+def _schedule_topics(mirror: MirrorStatus) -> list[str]:
+    """The schedule topics that a mirror copies together with their targets."""
+    topics = {row["topic"] for row in mirror["partitions"]}
+    return sorted(name for name in topics if target_of(name) in topics)
 
 
 def _promotion_report(client: NebulaClient, name: str) -> list[str]:
@@ -323,13 +277,13 @@ def _promote_when_ready(
     mirror: MirrorStatus,
     wait: float,
     fields: Callable[[], dict[str, Any]],
-    observers: Iterable[Callable[[MirrorStatus], None]],
+    observe: Callable[[MirrorStatus], None],
     feedback: Feedback,
 ) -> MirrorStatus:
     """Repeat the request for a promotion until it is done. Return the last status before it.
 
     :param fields: returns further fields of the request.
-    :param observers: they are called with each status.
+    :param observe: is called with each status.
     :raises OperationFailed: the promotion is not possible within `wait` seconds.
     """
     name = mirror["name"]
@@ -342,8 +296,7 @@ def _promote_when_ready(
             if latest["state"] == "promoted":
                 return mirror
             mirror = latest
-            for observe in observers:
-                observe(mirror)
+            observe(mirror)
             if time.monotonic() >= deadline:
                 break
             for obstacle in mirror["obstacles"]:
@@ -361,7 +314,7 @@ def _promote_when_ready(
     if mirrors.statuses(client, name)[0]["state"] == "promoted":
         return mirror
     why = printable("; ".join(mirror["obstacles"])) or "the last check has not finished"
-    has_kinds = any(each["is_acceptable"] for each in obstacle_details(mirror))
+    has_kinds = any(each["is_acceptable"] for each in mirror["obstacle_details"])
     advice = (
         "accept an obstacle with --accept and the kind in its brackets" if has_kinds else "skip all checks with --now"
     )

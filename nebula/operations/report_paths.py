@@ -1,6 +1,6 @@
 """The reports of the nodes, each with the type that the node returns, so that mypy checks both sides.
 
-The types describe this release. Read a field with `get` if nodes of earlier releases leave it out.
+The types describe this release. Read a field with `get` if nodes of the previous release leave it out.
 """
 
 from typing import TYPE_CHECKING

@@ -43,7 +43,7 @@ def fetch_nebula_report[ReportT](
 
     report = fetch_report(client, path, node, timeout)
     if report is None:
-        raise UnknownReport("a node runs Nebula's first release, which has no reports")
+        raise UnknownReport("a broker is not a node of Nebula, and has no reports")
     return report
 
 

@@ -9,7 +9,6 @@ from nebula.cluster.config_deletions import GROUP_BYTES, Configs, lowered_limits
 from nebula.cluster.config_edits import topic_defaults
 from nebula.cluster.configs import BUILT_IN_SOURCE, DEFINITIONS, RETENTION_MS, described_values, effective_config
 from nebula.errors.client import ClientError, NotAuthorised
-from nebula.levels import UNREAD_RETENTION
 from nebula.operations.core_calls import run_with_core
 
 if TYPE_CHECKING:
@@ -63,7 +62,7 @@ def _keeps_unread(client: NebulaClient) -> bool:
     from nebula.backup.cluster_access import ClusterAccess
 
     with suppress(ClientError):
-        return ClusterAccess(client).level() >= UNREAD_RETENTION
+        return ClusterAccess(client).level() > 0
     return False
 
 

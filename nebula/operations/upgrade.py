@@ -20,7 +20,7 @@ def finalize_upgrade(client: NebulaClient, *, dry_run: bool = False) -> LevelsRe
     """
     levels = upgrade_levels(client)
     if levels is None:
-        raise OperationFailed("no node runs a release that can be finalized. Upgrade the nodes first, one at a time")
+        raise OperationFailed("this cluster is not Nebula, or none of its nodes has joined it yet")
     older, unreachable = older_and_unreachable(levels)
     if len(older) == 1:
         raise OperationFailed(f"{older[0]} still runs an older release. Upgrade it first")
@@ -43,27 +43,18 @@ def older_and_unreachable(levels: LevelsReport) -> tuple[list[str], list[str]]:
     return older, [name for name, level in nodes.items() if level is None]
 
 
-def has_first_release(levels: LevelsReport | None) -> bool:
-    """Whether a node runs the first release, which does not report its state to the others."""
-    return levels is not None and 1 in levels["nodes"].values()
-
-
 def upgrade_levels(client: NebulaClient) -> LevelsReport | None:
     """Return the cluster's levels, with the highest level that any node knows as `newest`;
-    None if no node's release has levels.
+    None if the brokers are not Nebula's.
 
     :raises ClientError: all nodes have refused or have not responded.
     """
-    from nebula.client.reports import UnknownReport
-
     errors: list[ClientError] = []
     responders: list[int | None] = []
 
     def fetch_levels(node: int | None) -> LevelsReport | None:
         try:
             report = fetch_report(client, report_paths.LEVELS, node)
-        except UnknownReport:  # the first release
-            report = None
         except ClientError as error:
             errors.append(error)
             return None

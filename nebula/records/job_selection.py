@@ -200,4 +200,4 @@ class JobSelection(NamedTuple):
 
 ALL_JOBS = JobSelection()
 UnkeyedSelection = tuple[Sequence[JobRange] | None, str | None]
-"""A selection as nodes of 0.7.0 send and expect it."""
+"""A selection without a key."""

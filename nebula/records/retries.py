@@ -89,7 +89,7 @@ class RetryTopicStatus(IntEnum):
     """The coordinator's response to such a request."""
 
     UNMANAGED = 0
-    """The cluster's level is too low, so workers create the topic themselves."""
+    """The brokers have no retry topics, because they are not Nebula's."""
     READY = 1
     MISSING = 2
     FOREIGN = 3

@@ -38,7 +38,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from hashlib import blake2b
 from typing import NamedTuple
 
-from nebula.levels import RECURRING_SCHEDULES
 from nebula.model import MAX_TOPIC_NAME, InvalidBatch, Offset
 from nebula.records.batch import Header
 from nebula.records.columns import RecordColumns, decompress_batch
@@ -235,10 +234,7 @@ class Receipt(NamedTuple):
             return None
 
 
-LEVEL_TOO_LOW = (
-    f"recurring schedules need cluster level {RECURRING_SCHEDULES}. "
-    "When all nodes run 0.6 or later, run `nebula upgrade`"
-)
+LEVEL_TOO_LOW = "recurring schedules need a later release"
 NO_DUE_TIME = f"a schedule needs the header {AT} with its due time in milliseconds since 1970, in decimal digits"
 
 

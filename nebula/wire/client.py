@@ -43,6 +43,8 @@ class ClientConnection:
         """The broker's versions, by API key."""
         self.features: dict[str, int] = {}
         """The levels of the cluster's finalized features, by name (KIP-584)."""
+        self.supported: dict[str, int] = {}
+        """The highest level of each feature that the broker supports."""
         self.ready = False
         self._client_id = client_id
         self._software: bodies.ApiVersionsRequest = {
@@ -134,5 +136,6 @@ class ClientConnection:
             raise DecodeError(f"the broker rejected ApiVersions with Kafka error code {body['error_code']}")
         self.served = {row["api_key"]: (row["min_version"], row["max_version"]) for row in body["api_keys"]}
         self.features = {row["name"]: row["max_version_level"] for row in body.get("finalized_features", ())}
+        self.supported = {row["name"]: row["max_version"] for row in body.get("supported_features", ())}
         self.ready = True
         return None

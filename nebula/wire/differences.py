@@ -115,9 +115,6 @@ DIFFERENCES = (
             "This is rejected.", "Groups would lose their offsets."),
         Row("Feature levels can be lowered.",
             "This is rejected.", "Upgrades are controlled only by `nebula.level`."),
-        Row("An upgrade to a level below the current one is rejected.",
-            "An upgrade to the levels of Kafka 4.3 succeeds, and changes nothing.",
-            "Scripts that name that release keep working."),
     )),
     Difference("mistakes", "Invalid requests", "", (
         Row("An invalid request often gets UNKNOWN_SERVER_ERROR, or no response.",

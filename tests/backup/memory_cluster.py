@@ -29,8 +29,9 @@ from nebula.client.core.consuming.offsets import COMMITTED, Fetched
 from nebula.cluster.config_edits import topic_defaults
 from nebula.cluster.configs import DEFINITIONS, RESTORING
 from nebula.errors.client import NoSuchTopic, OffsetOutOfRange, OutOfOrderSequence, RecordRefused
-from nebula.levels import NEWEST, OWNED_RETRIES
+from nebula.levels import NEWEST
 from nebula.model import TopicPartition
+from nebula.old_formats.backups import names_retry_owners
 from nebula.records.batch import TRANSACTIONAL, read_header, stamp, walk
 from nebula.records.compaction import filler_batch
 from nebula.records.control import TransactionEnd, end_batch
@@ -174,7 +175,7 @@ class MemoryCluster(ClusterAccess):
         return dict(self.shares.get(group, {}))
 
     def has_retry_owners(self):
-        return self.level() >= OWNED_RETRIES
+        return names_retry_owners(self.level())
 
     def set_share_offsets(self, group, starts, spans):
         self.shares.setdefault(group, {}).update(

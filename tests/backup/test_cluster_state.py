@@ -7,7 +7,7 @@ from nebula.backup import schedule_reconciliation
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.cluster_access import ShareProgress, StoredOffset
 from nebula.backup.restoring import Restorer, TopicToRestore
-from nebula.backup.schedule_reconciliation import hold_mirror, reconcile
+from nebula.backup.schedule_reconciliation import reconcile
 from nebula.backup.schema_ids import is_reservation
 from nebula.backup.state_writer import StateWriter
 from nebula.client import GroupRow, Node
@@ -26,10 +26,9 @@ from nebula.errors.client import (
     TimedOut,
     UnsupportedByBroker,
 )
-from nebula.levels import BACKUP_TIME
+from nebula.levels import OLDEST
 from nebula.model import TopicPartition
 from nebula.records.retries import RetryOwner
-from nebula.records.schedule_history import TargetCopy
 from nebula.records.schedules import DELIVERED, DELIVERY_ID, Receipt, Schedule, delivery_id
 from nebula.wire.errors import CLUSTER_AUTHORIZATION_FAILED, SECURITY_DISABLED
 from tests.backup.memory_cluster import COMPACTED, NOW_MS, T0, T1, MemoryCase, MemoryCluster, before
@@ -206,7 +205,7 @@ class StateTests(MemoryCase):
         self.old.members = [Node(number, "", 1, number > 1) for number in (1, 2, 3, 4)]
         before(self.old, "order", TimedOut(), times=4)
         self.assertRaises(TimedOut, self.old.record_backup, "now")
-        for self.old.reports["levels"]["finalized"] in (BACKUP_TIME - 1, BACKUP_TIME):
+        for self.old.reports["levels"]["finalized"] in (OLDEST - 1, OLDEST):
             self.old.record_backup("now")
         self.assertEqual(self.old.orders, [(3, "backup-done", "now")])
 
@@ -355,16 +354,6 @@ class MirrorTests(MemoryCase):
         self.back_up()
         self.restore()
         self.assertEqual(self.is_independent(), (True, True))
-
-    def test_schedules_are_held_for_a_promotion(self):
-        """If this failed, schedules would be reconciled while they are mirrored, or with the records of producers."""
-        hold_mirror(self.old, "t")
-        self.assertEqual(reconcile(self.old, ["t"]), ([], []))
-        self.old.set_configs("t", {MIRROR: None})
-        self.log.write("e")
-        hold_mirror(self.old, "t")
-        ids = [self.old.topic(name).id.hex() for name in ("t", OWN)]
-        self.assertEqual(TargetCopy.decode(self.old.own_configs(OWN)[UNRECONCILED]), ("t", *ids, [4]))
 
     def test_patterns_of_several_mirrors(self):
         """If this failed, a topic would wait for a mirror that matches only a part of its name, or miss its own."""

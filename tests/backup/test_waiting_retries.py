@@ -4,7 +4,7 @@ from nebula.backup.catalog import BackupFailed
 from nebula.backup.cluster_access import ShareProgress
 from nebula.backup.restore_points import prune
 from nebula.errors.client import NotAuthorised, TimedOut
-from nebula.levels import OWNED_RETRIES
+from nebula.levels import OLDEST
 from nebula.model import TopicPartition
 from nebula.records.retries import GROUP_CONFIG
 from tests.backup.memory_cluster import COMPACTED, T0, MemoryCase, MemoryCluster, before
@@ -81,11 +81,11 @@ class RestoreTests(RetryCase):
         self.restore("t")
         self.assertEqual((self.new.topics(internal=True), sorted(self.new.shares["q"])), (ALL, [RETRIES, T0]))
 
-    def test_the_owner_needs_its_level(self):
-        """If this failed, a restored retry topic would lose its group, or a cluster of level 8 would refuse it."""
+    def test_the_owner_needs_nebula(self):
+        """If this failed, a restored retry topic would lose its group, or Kafka would refuse it."""
         self.old.topic("retry.q").configs[GROUP_CONFIG] = "q"
         self.back_up()
-        for level, owner in ((OWNED_RETRIES, "q"), (8, None)):
+        for level, owner in ((OLDEST, "q"), (0, None)):
             self.new = MemoryCluster("old")
             self.new.reports["levels"] = {"finalized": level}
             self.restore("t")

@@ -227,6 +227,7 @@ class FakeClusterCase(CommandCase):
         self.summary = {"seen_from": "n1"}
         """The report "cluster" without its nodes."""
         self.reports = {"cluster": lambda _node: self.cluster_report(), "levels": self.levels}
+        self.reports["load"] = {"bottleneck": None, "is_short_of_memory": False}
         """Responses by the beginning of a path. Functions get the node's ID."""
         self.paths = []
         self.responses = {
@@ -268,7 +269,7 @@ class FakeClusterCase(CommandCase):
 
     def add_node(self, number, **fields):
         row = {"id": number, "node": f"n{number}", "state": "up", "replicas": 0, "leads": 0, "may_stop": True}
-        self.nodes[number] = row | {"sync_ms": 1.0, "stall_ms": 1.0, "kernel": "C"} | fields
+        self.nodes[number] = row | {"sync_ms": 1.0, "stall_ms": 1.0, "kernel": "C", "fast_path": "on"} | fields
 
     def stop_node(self, number):
         self.nodes[number]["state"] = "away"

@@ -197,19 +197,15 @@ class SteadyTests(SynchronousTestCase):
         or one that is meant to be would nag."""
         well = Finding("ok", "cluster", None, "Everything works.")
 
-        def said(language: str | None, reason: str | None, status: str | None = None, disabled: bool = False):
-            facts = {"kernel": language, "kernel_reason": reason, "fast_path": status, "fast_path_disabled": disabled}
+        def said(status: str, disabled: bool = False):
+            facts = {"fast_path": status, "fast_path_disabled": disabled}
             rows = [_fast_path({"node": name, **facts}) for name in ("n1", "n2")]
             return list(summary([well, *rows]))[1:]
 
-        self.assertEqual(said("Python", "no C compiler was there"), ["fast path is off: no C compiler was there"])
-        self.assertEqual(
-            said("C", "", "on, but not for TLS connections: x"), ["fast path is on, but not for TLS connections: x"]
-        )
-        self.assertEqual(said("C", "", "off: the setting fast_path=false", disabled=True), [])
-        self.assertEqual(said("Python", "NEBULA_NATIVE=py", disabled=True), [])
-        self.assertEqual(said("C", "compiled when Nebula was installed"), [])
-        self.assertEqual(said(None, None), [], "an older release says nothing")
+        for status in ("off: no C compiler was there", "on, but not for TLS connections: x"):
+            self.assertEqual(said(status), [f"fast path is {status}"])
+        self.assertEqual(said("off: the setting fast_path=false", disabled=True), [])
+        self.assertEqual(said("on"), [])
 
     def test_sentences(self) -> None:
         """Broken: a line of what is wrong has a full stop twice."""

@@ -175,7 +175,7 @@ class NodeTests(DoctorCase):
             ({"stall_ms": LONG_STALL_MS}, {"pace n3": "unknown"}),
             ({"stall_ms": None}, {"pace n3": "unknown"}),
             ({"long_turns": 1, "longest_turn": "1 s"}, {"turns n3": "unknown"}),
-            ({"kernel": "Python"}, {"kernel n3": "unknown"}),
+            ({"fast_path": "off: no C compiler"}, {"kernel n3": "unknown"}),
             ({"may_stop": False}, {"stopping n3": "unknown"}),
         ):
             self.add_node(3, **fields)
@@ -278,13 +278,3 @@ class KafkaTests(DoctorCase):
         self.responses |= {"leader": TimedOut(), "nodes": lambda: self.time.sleep(0.5) or nodes}
         failed = ("the cluster responds", "a controller is elected", "address 3")
         self.assert_findings(10, self.FOREIGN | dict.fromkeys(failed, "bad"))
-
-    def test_an_upgrade_from_the_first_release(self):
-        """If this failed, nodes of the first release would be taken for Kafka."""
-        self.reports["levels"] = self.levels | {"finalized": 1, "nodes": {"n1": 1}}
-        self.assert_findings(10, {"upgrade": "warn"})
-
-    def test_one_node_of_the_first_release_suffices(self):
-        """If this failed, `doctor` would rely on reports that one node cannot contribute to."""
-        self.reports["levels"] = self.levels | {"finalized": 1, "nodes": {"n1": 2, "n2": 1, "n3": None}}
-        self.assert_findings(10, {"upgrade": "warn"})

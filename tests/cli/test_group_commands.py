@@ -177,8 +177,7 @@ class GroupTests(FakeClusterCase):
         failures |= {"topics": [{"topic": "jobs-dead"}], "retry_errors": [{"jobs": 1, "filter": "=a", "error": "a"}]}
         self.reports["groups/"] = {"failures": failures}
         self.expect(0, "explain billing", "`nebula job retry billing --all --yes")
-        for self.levels["finalized"], advice in ((9, "job resend billing --all --yes"), (8, "topic resend jobs-dead")):
-            self.expect(0, "explain billing", advice)
+        self.expect(0, "explain billing", "job resend billing --all --yes")
 
     def test_a_pause_needs_no_permission_for_the_cluster(self):
         """If this failed, a user who may pause a queue would be told that it is consuming."""

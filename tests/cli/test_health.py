@@ -23,12 +23,10 @@ ORDERS = TopicInfo("orders", bytes(16), False, [PARTITION])
 class Reports:
     """A client whose requests for /api/raft get these rows, one after the other."""
 
-    def __init__(self, *rows, level=6):
-        self.rows, self.level = list(rows), level
+    def __init__(self, *rows):
+        self.rows = list(rows)
 
     def report(self, path, **_options):
-        if path == "levels":
-            return {"id": 1, "newest": 6, "nodes": {"n3": self.level}}
         row = self.rows.pop(0)
         if isinstance(row, Exception):
             raise row
@@ -49,11 +47,10 @@ class ReportedIsrTests(SynchronousTestCase):
         self.assertEqual(self.out_of_sync(Reports(lagging, complete)), [])
 
     def test_the_metadata_counts_without_a_usable_report(self):
-        """If this failed, `explain` would fail or see faults after an election, during an upgrade,
+        """If this failed, `explain` would fail or see faults after an election,
         or for a user with few ACLs."""
         for row in ({"term": 4, "in_sync": []}, {}, {"error": {"text": "no"}}, NotAuthorised("the cluster")):
             self.assertEqual(self.out_of_sync(Reports(row)), [], row)
-        self.assertEqual(self.out_of_sync(Reports({"in_sync": ["n1"]}, level=1)), [])
 
     def test_a_report_only_removes_replicas_of_its_partition(self):
         """If this failed, a replica outside the ISR would be shown as in sync."""

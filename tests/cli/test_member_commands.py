@@ -2,7 +2,7 @@
 
 from nebula.client import Moving, Quorum, TopicPartition
 from nebula.errors.client import NotAuthorised, TimedOut
-from nebula.levels import DRAIN_ORDER
+from nebula.levels import OLDEST
 from nebula.operations.reassignment import POLL_S, Pacer
 from tests.cli.fake_cluster import ADDRESS, UNKNOWN_REPORT, FakeClusterCase, in_turn, partition
 
@@ -89,7 +89,7 @@ class DrainTests(FakeClusterCase):
         moves = [{}, {}, {TP: Moving([1, 2], [2], [3])}, {TP: Moving([1, 2], [], [3])}, {TP: Moving([1], [], [2])}]
         quorums = [voters(1, 2, 3), {}, TimedOut(), voters(1, 2)]
         self.responses |= {"moving": lambda: moves.pop(0), "quorums": lambda _partitions: quorums.pop(0)}
-        self.levels["finalized"] = DRAIN_ORDER
+        self.levels["finalized"] = OLDEST
         self.expect(0, "members drain n3", "no replicas; stop it", changes=[self.MARK, self.MOVE])
         self.assertEqual((moves, quorums), ([], []))
 
@@ -117,7 +117,7 @@ class DrainTests(FakeClusterCase):
 
     def test_without_a_mark_one_of_two_voters_must_stay(self):
         """If this failed, the command would advise a stop that ends the controller's quorum."""
-        self.levels["finalized"] = DRAIN_ORDER - 1
+        self.reports["levels"] = NotAuthorised()
         for nodes, status in (((1, 3), 1), ((1, 2), 0), ((1, 2, 3), 0)):
             self.responses["quorums"] = voters(*nodes)
             self.expect(status, "members drain n3", "cannot be marked", changes=[self.MOVE])
@@ -263,7 +263,7 @@ class UpgradeTests(FakeClusterCase):
     def test_no_node_reports_the_levels(self):
         """If this failed, an outage or a refusal would be blamed on the nodes' release."""
         for response, status, phrase in (
-            (UNKNOWN_REPORT, 1, "no node runs a release"),
+            (None, 1, "not Nebula"),
             (TimedOut(), 3, "TimedOut"),
             (in_turn(TimedOut(), NotAuthorised()), 1, "NotAuthorised"),
         ):

@@ -4,14 +4,15 @@ import json
 import signal
 from copy import deepcopy
 
-from nebula.backup import schedule_reconciliation, schema_ids
+from nebula.backup import schema_ids
+from nebula.broker.mirrors.comparison import obstacle_status
 from nebula.cluster.configs import PROMOTION, UNFINISHED, UNRECONCILED
 from nebula.cluster.mirrors import NOT_FENCED, SOURCE_HAS_NO_FENCE, SOURCE_IS_SILENT
 from nebula.errors.client import ConnectionLost, InvalidRequest, TimedOut
 from nebula.operations.promotion import FINISH_S
 from nebula.records.schedules import schedule_topic
 from nebula.wire.errors import INVALID_REQUEST
-from tests.cli.fake_cluster import UNKNOWN_REPORT, FakeClusterCase, in_turn, respond
+from tests.cli.fake_cluster import FakeClusterCase, in_turn, respond
 
 TIER = "quick"
 ALSO_TESTS = ("broker/mirrors",)
@@ -33,8 +34,9 @@ class MirrorCase(FakeClusterCase):
         self.mirror = {
             "name": "old", "state": "active", "topics": "orders", "partitions": [row()], "lag_records": 0,
             "lag_seconds": 0.0, "contact_seconds": 1.0, "error": "", "notes": [], "obstacles": [],
+            "obstacle_details": [],
         }  # fmt: skip
-        self.status = {"mirrors": [{**self.mirror, "name": "other"}, self.mirror], "finishes_promotions": True}
+        self.status = {"mirrors": [{**self.mirror, "name": "other"}, self.mirror]}
         self.reports["mirrors"] = lambda _node: deepcopy(self.status)
         self.effects = {"promote again": PROMOTED, "promote now": PROMOTED}
         """For each step, the change of the mirror's status, or an error."""
@@ -42,17 +44,11 @@ class MirrorCase(FakeClusterCase):
         self.responses["order"] = self._order
         self.patch(schema_ids, "reserve_schema_ids", lambda _client: self._step("reserve IDs"))
         self.patch(schema_ids, "ids_in_newest_records", lambda _cluster, _partitions: set())
-        self.patch(schedule_reconciliation, "hold_mirror", lambda _client, topic: self._step(f"hold {topic}"))
-        self.patch(schedule_reconciliation, "reconcile", self._reconcile)
 
     def _order(self, _node, name, text):
         fields = json.loads(text)
         self.assertEqual(fields["name"], "old")
         self._step(" ".join([name.removeprefix("mirror-"), *filter(fields.get, ("now", "again", "withdraw"))]))
-
-    def _reconcile(self, _client, topics):
-        self.steps += [f"reconcile {topic}" for topic in topics]
-        return [], []
 
     def _step(self, step):
         self.steps.append(step)
@@ -78,13 +74,10 @@ class CreationTests(MirrorCase):
             self.assertEqual(self.fields(), plain | {flag: True})
 
     def test_clusters_without_the_feature(self):
-        """If this failed, a standby would silently lack the users."""
-        del self.status["finishes_promotions"]
-        self.expect(1, "mirror create old --users", "level is too low")
-        self.assertEqual(self.steps_of(0, "create old --access"), "create")
-        for response, phrase in ((None, "not Nebula"), (UNKNOWN_REPORT, "Upgrade"), (REFUSAL, "it is refused")):
+        """If this failed, a command would not say why it cannot read a mirror."""
+        for response, phrase in ((None, "not Nebula"), (REFUSAL, "it is refused")):
             self.reports["mirrors"] = response
-            self.expect(1, "mirror create old", phrase)
+            self.expect(1, "mirror status", phrase)
 
     def test_an_order_tries_each_node_until_one_responds(self):
         """If this failed, an order that no node has accepted would count as done."""
@@ -179,7 +172,10 @@ class PromotionTests(MirrorCase):
         """If this failed, a mirror would be promoted after its command has failed."""
         self.effects = {}
         self.assertEqual(self.steps_of(1, "promote old --no-fence --wait 0", "with --now"), "promote, promote withdraw")
-        self.effects["promote"] = {"obstacles": ["it lags [lag]"]}
+        self.effects["promote"] = {
+            "obstacles": ["it lags [lag]"],
+            "obstacle_details": [obstacle_status("lag", "it lags")],
+        }
         self.steps_of(1, "promote old --no-fence --wait 2", "not promoted after 2 s: it lags", "--accept")
         self.assertEqual(self.time.elapsed, 2)
         self.effects["promote withdraw"] = PROMOTED
@@ -223,7 +219,6 @@ class FenceTests(MirrorCase):
         """If this failed, a topic of the source would stay open."""
         for change in (
             {"partitions": [row(), row("new")]},
-            {"obstacles": ["it lags", f"{NOT_FENCED}: orders"]},
             {"obstacle_details": [{"kind": "fence", "text": "any words", "is_acceptable": False}]},
         ):
             self.effects["promote"] = change
@@ -232,8 +227,8 @@ class FenceTests(MirrorCase):
     def test_no_promotion_without_the_fence(self):
         """If this failed, --fence would be ignored when the source refuses it."""
         self.effects["fence"] = REFUSAL
-        for obstacles in ([], [NOT_FENCED]):
-            self.mirror["obstacles"] = obstacles
+        for obstacles in ([], [obstacle_status("fence", NOT_FENCED)]):
+            self.mirror["obstacle_details"] = obstacles
             self.assertEqual(self.steps_of(1, "promote old --fence", "cannot be fenced"), "fence, fence withdraw")
         self.effects["fence"] = lambda: self.mirror.update(PROMOTED) or REFUSAL
         self.steps_of(0, "promote old --fence", "promoted old")
@@ -302,12 +297,8 @@ class DeletionTests(MirrorCase):
             self.mirror["partitions"] = [row(lag_records=5), row("_schemas", lag_records=lag)]
             self.assertEqual(self.steps_of(0, "delete old --yes"), steps)
         self.assertEqual(self.steps_of(0, "promote old --no-fence --now"), "promote now")
-        self.status["finishes_promotions"] = False
-        self.assertEqual(self.steps_of(0, "promote old --no-fence"), "promote, promote again")
         self.effects["reserve IDs"] = TimedOut()
-        self.assertEqual(
-            self.steps_of(0, "promote old --no-fence --now", "given out again"), "promote now, reserve IDs"
-        )
+        self.assertEqual(self.steps_of(0, "delete old --yes", "given out again"), "delete, reserve IDs")
 
     def test_a_mirror_is_selected_by_its_whole_name(self):
         """If this failed, the state of another mirror would decide about a deletion or a promotion."""
@@ -328,21 +319,6 @@ class ScheduleTests(MirrorCase):
         for name in (SCHEDULES, schedule_topic("orders2")):
             self.topics[name], self.configs[name] = [], {"nebula.restoring": "false", "nebula.mirror": ""}
 
-    def test_the_command_reconciles_for_older_nodes(self):
-        """If this failed, scheduled records would be lost or delivered twice."""
-        self.assertEqual(self.steps_of(0, "delete old --yes"), "delete")
-        self.status["finishes_promotions"] = False
-        self.assertEqual(self.steps_of(0, "delete old"), "")
-        self.assertEqual(self.steps_of(0, "delete old --yes"), "hold orders, delete, reconcile orders")
-        self.assertEqual(
-            self.steps_of(0, "promote old --no-fence"), "hold orders, promote, promote again, reconcile orders"
-        )
-        self.effects |= {"promote": {"partitions": [row(end=11), row(SCHEDULES)]}, "hold orders": in_turn({}, REFUSAL)}
-        self.assertIn("promote, hold orders, promote again, reconcile", self.steps_of(0, "promote old --no-fence"))
-        self.assertEqual(
-            self.steps_of(1, "promote old --no-fence --now", "may be lost or repeated"), "hold orders, promote now"
-        )
-
     def test_the_result_of_the_nodes_decides(self):
         """If this failed, a promotion that has lost scheduled records would succeed."""
         for state in ({}, PROMOTED):
@@ -356,13 +332,6 @@ class ScheduleTests(MirrorCase):
                 self.configs[SCHEDULES][PROMOTION] = text
                 self.steps_of(status, "promote old --no-fence --now", phrase)
                 self.assertEqual(self.time.elapsed, FINISH_S if text.startswith(UNFINISHED) else 0)
-
-    def test_a_rerun_reconciles_only_its_own_topics(self):
-        """If this failed, the schedules of another mirror or of a restore would be delivered early."""
-        self.mirror.update(PROMOTED)
-        self.assertEqual(self.steps_of(0, "promote old --no-fence"), "reconcile orders")
-        self.configs[SCHEDULES]["nebula.restoring"] = "true"
-        self.assertEqual(self.steps_of(0, "promote old --no-fence"), "")
 
     def test_paused_schedules_are_named(self):
         """If this failed, schedules would stay paused unnoticed."""

@@ -2,7 +2,7 @@
 
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.errors.client import NotAuthorised, TimedOut
-from nebula.levels import TIER_GRACE
+from nebula.levels import OLDEST
 from nebula.operations.tiered_storage import LEADER_WAIT_S
 from tests.cli.fake_cluster import FakeClusterCase, in_turn, respond
 
@@ -131,7 +131,7 @@ class GraceTests(FakeClusterCase):
 
     def setUp(self):
         super().setUp()
-        self.levels["finalized"] = TIER_GRACE
+        self.levels["finalized"] = OLDEST
         self.patch(ClusterAccess, "defaults", lambda _access: {self.NAME: "7200000"})
         self.patch(ClusterAccess, "set_configs", lambda _access, *change: self.client.changes.append(change))
 
@@ -146,8 +146,8 @@ class GraceTests(FakeClusterCase):
         """If this failed, showing or mistyping the period would set it to 0."""
         self.assertRegex(self.expect(0, "tier grace --yes").out, r"^2(\.0)? h")
         self.expect(2, "tier grace soon --yes")
-        self.levels["finalized"] = TIER_GRACE - 1
-        self.expect(1, "tier grace 3h", "level is too low")
+        self.levels["finalized"] = 0
+        self.expect(1, "tier grace 3h", "only Nebula")
 
     def test_the_default_period_is_protected_too(self):
         """If this failed, the first change of the period could delete objects without --yes."""

@@ -7,7 +7,7 @@ from nebula.client.core.connections import apis
 from nebula.client.core.jobs.queue import dead_letter_topic
 from nebula.client.core.jobs.queue.dead_letter_topic import COPY_CONFIG, RECHECK_S, TOPIC_CONFIG
 from nebula.client.core.jobs.queue.session import REJECT
-from nebula.levels import DEFAULT_LETTERS
+from nebula.levels import OLDEST
 from nebula.wire import errors
 from tests.client.scripted import config_response, one_row
 from tests.client.scripted_queue import QueueCase
@@ -65,7 +65,7 @@ class SetUpTests(QueueCase):
 
     def test_a_refusal_is_harmless_if_the_nodes_create_the_topic(self):
         """If this failed, a worker without the ACLs for its dead letter topic would warn of a loss that is none."""
-        self.enterContext(patch.object(dead_letter_topic, "cluster_level", AsyncMock(return_value=DEFAULT_LETTERS)))
+        self.enterContext(patch.object(dead_letter_topic, "cluster_level", AsyncMock(return_value=OLDEST)))
         self.work(one_row(errors.GROUP_AUTHORIZATION_FAILED))
         self.assertEqual((self.warnings("is lost"), bool(self.sent(apis.SHARE_FETCH))), (0, True))
 

@@ -9,7 +9,7 @@ from nebula.client.core.jobs.queue import member
 from nebula.client.core.jobs.queue.member import ShareGroupConsumer
 from nebula.errors import NotAuthorised, UnsupportedByBroker
 from nebula.errors.client import from_kafka
-from nebula.levels import LEVEL_FEATURE
+from nebula.levels import LEVEL_FEATURE, OLDEST, OLDEST_VERSION
 from nebula.model import TopicPartition
 from nebula.wire import errors
 from tests.client.scripted import ScriptedCase, config_response, produced
@@ -25,6 +25,7 @@ class ListingTests(ScriptedCase):
         sums = [("retrying", "HTTP 503"), ("retrying", "HTTP 404"), ("dead", "HTTP 404")]
         rows = [{"state": state, "jobs": 1, "error": error, "filter": "=" + error} for state, error in sums]
         page = {"rows": [], "next": None, "incomplete": None, "counts": {}, "errors": rows}
+        page |= {"ready_is_exact": True, "keys": [], "keys_incomplete": None}
         self.always(apis.DESCRIBE_CONFIGS, config_response("jobs", json.dumps(page)))
         for selection, expected in (({}, sums), ({"error": "404"}, sums[1:]), ({"state": "dead"}, sums[2:])):
             found = self.result(self.client.list_jobs("g", **selection)).errors
@@ -32,10 +33,25 @@ class ListingTests(ScriptedCase):
 
 
 class LevelTests(ScriptedCase):
-    def test_a_pause_before_the_upgrade_is_finalized(self):
-        """If this failed, an operator would be told to upgrade nodes that are upgraded, or to finalize Kafka."""
-        for self.world.features, code in (({}, "NEB-3101"), ({LEVEL_FEATURE: 8}, "NEB-1111")):
-            self.fails(UnsupportedByBroker, self.client.pause_group("g"), code)
+    def test_kafka_cannot_pause(self):
+        """If this failed, a pause would seem to work with a broker that ignores it."""
+        self.fails(UnsupportedByBroker, self.client.pause_group("g"), "only Nebula")
+
+    def test_an_older_node_is_refused(self):
+        """If this failed, a node of an unsupported release would ignore parts of a request."""
+        self.world.features = {LEVEL_FEATURE: OLDEST - 1}
+        self.fails(UnsupportedByBroker, self.client.topics(), f"before {OLDEST_VERSION}")
+
+    def test_the_oldest_node_is_used(self):
+        """If this failed, applications could not be upgraded before the nodes."""
+        self.world.features = {LEVEL_FEATURE: OLDEST}
+        self.assertIsInstance(self.result(self.client.topics()), list)
+
+    def test_backups_and_mirrors_use_an_older_node(self):
+        """If this failed, the data of an older cluster could not be copied."""
+        self.world.features = {LEVEL_FEATURE: OLDEST - 1}
+        self.client._core.cluster.accepts_older_nodes = True
+        self.assertIsInstance(self.result(self.client.topics()), list)
 
     def test_the_remedy_is_given_once(self):
         """If this failed, a message would repeat its advice, or lose its reason."""

@@ -7,7 +7,7 @@ from zoneinfo import ZoneInfo
 from nebula import errors as raised
 from nebula.client.core.connections import apis
 from nebula.client.core.producing.schedules import RuleOptions, due_ms, due_ms_of_text, schedule_record, schedule_times
-from nebula.levels import LEVEL_FEATURE, SCHEDULES
+from nebula.levels import LEVEL_FEATURE, OLDEST
 from nebula.records.recurrence_rules import RecurrenceRule
 from nebula.records.schedules import (
     AT,
@@ -30,7 +30,7 @@ TOPIC = schedule_topic("stars")
 class ScheduleTests(ScriptedCase):
     def setUp(self):
         self.begin(topic_wait=0)
-        self.world.features[LEVEL_FEATURE] = SCHEDULES
+        self.world.features[LEVEL_FEATURE] = OLDEST
         self.world.topic(TOPIC)
 
     def schedule(self, topic="stars", at=NOW_S, **options):
@@ -116,7 +116,7 @@ class ScheduleTests(ScriptedCase):
 
     def test_cluster_without_schedules(self):
         """If this failed, an older cluster would acknowledge a schedule and never deliver it."""
-        self.world.features[LEVEL_FEATURE] -= 1
+        self.world.features.clear()
         self.fails(raised.UnsupportedByBroker, self.schedule())
         self.fails(raised.UnsupportedByBroker, self.client.cancel_schedule("other", "id"))
         self.fails(raised.UnsupportedByBroker, self.client.schedules())
@@ -141,7 +141,7 @@ class ScheduleTests(ScriptedCase):
 
     def test_schedule_beside_a_cancellation(self):
         """If this failed, a schedule would be acknowledged by a cluster that never delivers it."""
-        self.world.features[LEVEL_FEATURE] -= 1
+        self.world.features.clear()
         for call in [self.client.cancel_schedule("stars", "id"), self.schedule(headers={"own": "header"})]:
             self.fails(raised.UnsupportedByBroker, call)
         self.assertEqual(self.values(TOPIC), [])

@@ -240,7 +240,8 @@ class World:
 
     def _versions(self, _number: int, _body: Body) -> Body:
         rows = [{"name": name, "min_version_level": n, "max_version_level": n} for name, n in self.features.items()]
-        return {"error_code": 0, "api_keys": VERSIONS, "finalized_features": rows}
+        supported = [{"name": name, "min_version": n, "max_version": n} for name, n in self.features.items()]
+        return {"error_code": 0, "api_keys": VERSIONS, "finalized_features": rows, "supported_features": supported}
 
     def _no_logins(self, _number: int, _body: Body) -> Body:
         return {"error_code": errors.ILLEGAL_SASL_STATE, "mechanisms": []}

@@ -14,14 +14,13 @@ class PromotionTests(MirrorCase, ProcedureCase):
     def promote(self, wait):
         promote_mirror(self.client, "old", self.feedback, now=False, wait=wait, fence=True, accept=())
 
-    def test_the_steps_of_a_promotion_below_level_7(self):
+    def test_the_steps_of_a_promotion(self):
         """If this failed, both clusters could accept records, or deliver the same schedules."""
         schedules = schedule_topic("orders")
-        self.status["finishes_promotions"] = False
         self.mirror["partitions"] = [row(), row(schedules)]
         self.configs[schedules] = {"nebula.mirror": ""}
         self.promote(wait=10)
-        self.assertEqual(self.steps, ["hold orders", "fence", "promote", "promote again", "reconcile orders"])
+        self.assertEqual(self.steps, ["fence", "promote", "promote again"])
         self.assertIn("promoted old: 2 topics open to producers", self.feedback.notes[-1])
 
     def test_a_timeout_withdraws_the_request_and_the_fence(self):

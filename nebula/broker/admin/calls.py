@@ -10,9 +10,8 @@ from nebula.broker.admin.tables import BadRequest
 from nebula.broker.calls.declaration import CALL_NUMBER, LEADER_TERM, READ_ONLY, ReceiverChecks, peer_call
 from nebula.broker.tiers.partition import PartitionTierStatus
 from nebula.cluster.access.acls import Rule
-from nebula.levels import JOB_KEYS, RELAYED_REQUESTS, RETENTION_PREVIEW
 from nebula.model import NotLeading, Offset
-from nebula.records.job_selection import JobSelection, ListedState, UnkeyedSelection, WaitingState
+from nebula.records.job_selection import JobSelection, ListedState, WaitingState
 from nebula.storage import CorruptLog, NotLocal
 
 PAGE_S = 2.0
@@ -142,24 +141,17 @@ def describe_queue_limits(group: str, /) -> list[str]:
     """The limits that hold back a share group's jobs in the partitions that the receiver leads."""
 
 
-@peer_call("read_jobs", READ_ONLY, NotHere, NotLeading, timeout_s=6.0)
-def read_unkeyed_jobs(
-    query: tuple[str, UnkeyedSelection, RecordForm], part: JobPart, start: int, count: int, /
-) -> tuple[list[JobRow], int | None]:
-    """Like `read_keyed_jobs`, but without the keys, which a node of 0.7.0 would show to any user."""
-
-
-@peer_call("read_keyed_jobs", READ_ONLY, NotHere, NotLeading, since=JOB_KEYS, timeout_s=6.0)
+@peer_call("read_keyed_jobs", READ_ONLY, NotHere, NotLeading, timeout_s=6.0)
 def read_jobs(query: JobQuery, part: JobPart, start: int, count: int, /) -> tuple[list[JobRow], int | None]:
     """Up to `count` jobs in a partition that the receiver leads, and the position at which more may follow."""
 
 
-@peer_call("count_job_keys", READ_ONLY, NotHere, NotLeading, since=JOB_KEYS, timeout_s=6.0)
+@peer_call("count_job_keys", READ_ONLY, NotHere, NotLeading, timeout_s=6.0)
 def count_job_keys(query: JobQuery, part: JobPart, start: int, seconds: float, /) -> KeyTally:
     """The keys of the jobs that the receiver reads within some seconds, in a partition that it leads."""
 
 
-@peer_call("discard_jobs", LEADER_TERM, NotHere, NotLeading, since=JOB_KEYS)
+@peer_call("discard_jobs", LEADER_TERM, NotHere, NotLeading)
 def discard_jobs(request: PartitionDiscard, execute: bool, /) -> DiscardStep:
     """Count or discard the first selected jobs that wait in a queue's partition, which the receiver leads."""
 
@@ -167,12 +159,12 @@ def discard_jobs(request: PartitionDiscard, execute: bool, /) -> DiscardStep:
 PartitionOffsets = list[tuple[int, Offset]]
 
 
-@peer_call("retention_arrivals", READ_ONLY, since=RETENTION_PREVIEW, timeout_s=1.0)
+@peer_call("retention_arrivals", READ_ONLY, timeout_s=1.0)
 def find_arrivals(topic: str, configs: dict[str, str], /) -> PartitionOffsets:
     """The offsets before which the receiver's replicas have had the records for longer than the configs allow."""
 
 
-@peer_call("retention_starts", READ_ONLY, since=RETENTION_PREVIEW, timeout_s=2.0)
+@peer_call("retention_starts", READ_ONLY, timeout_s=2.0)
 def find_starts(topic: str, configs: dict[str, str], arrivals: PartitionOffsets, /) -> PartitionOffsets:
     """The log starts that a retention check with these configs would give the partitions that the receiver leads."""
 
@@ -183,14 +175,14 @@ def forward_kafka_request(frame: str, principal: str, host: str, /) -> str:
     The request and the response are in base64."""
 
 
-@peer_call("relay_in_term", LEADER_TERM, since=RELAYED_REQUESTS, timeout_s=5.0)
+@peer_call("relay_in_term", LEADER_TERM, timeout_s=5.0)
 def forward_coordinator_request(frame: str, principal: str, host: str, /) -> str:
     """Execute a Kafka request that changes a group or takes over a transactional ID, as its coordinator."""
 
 
 @peer_call("errand", LEADER_TERM, BadRequest)
 def run_console_request(api: str, body: Mapping[str, Any], principal: str, host: str, /) -> Any:
-    """Execute a Kafka request in JSON for a console user. Nodes after 0.7.0 send only OffsetFetch."""
+    """Execute an OffsetFetch request in JSON for a console user."""
 
 
 @peer_call("yield", CALL_NUMBER)

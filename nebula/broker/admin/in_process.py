@@ -165,7 +165,7 @@ class InProcessLink:
                 self.close()
                 host.call(self.receiver.lost, lost)
             else:
-                if self.requests:  # a node of 0.7.0 responds without the correlation ID
-                    frame = b"".join((len(response).to_bytes(4), self.requests.popleft()[4:8], response[4:]))
-                    host.call(host.deliver, self.receiver, api_of(request), frame)
+                if self.requests:  # unless the link was closed meanwhile
+                    self.requests.popleft()
+                    host.call(host.deliver, self.receiver, api_of(request), len(response).to_bytes(4) + response)
         self.is_sending = False

@@ -26,11 +26,7 @@ from nebula.errors.client import from_kafka
 from nebula.model import GroupID, NotLeading, Offset
 from nebula.records.letters import resend_group
 
-VERSIONS = {
-    "OffsetCommit": 6, "DeleteGroups": 2, "AlterShareGroupOffsets": 0, "InitProducerId": 4, "DescribeProducers": 0,
-    "WriteTxnMarkers": 1, "DescribeTransactions": 0, "OffsetFetch": 5, "DescribeShareGroupOffsets": 0,
-}  # fmt: skip
-"""The requests that the console of 0.7.0 sends to other nodes, and their versions. Their spans are in hexadecimal."""
+OFFSET_FETCH_VERSION = 5
 ELECTION_S = 2.0
 
 
@@ -43,18 +39,10 @@ class LeaderCalls:
 
     def here(self, call: str, body: Mapping[str, Any], principal: str, host: str) -> Deferred[Any]:
         """Handle the peer call "errand"."""
-        if call not in VERSIONS:
+        if call != "OffsetFetch":
             raise BadRequest(f"the console does not support the API {call!r}")
-        fields: dict[str, Any] = dict(body)
-        if call == "AlterShareGroupOffsets":
-            fields["topics"] = [
-                each
-                | {"partitions": [row | {"spans": bytes.fromhex(row.get("spans", ""))} for row in each["partitions"]]}
-                for each in fields["topics"]
-            ]
-        request = wire.Request(wire.NUMBERS[call], VERSIONS[call], 1, "console", fields)
-        response: Deferred[Any] = maybeDeferred(self._calls.dispatch, request, http_caller(principal, host))
-        return response.addCallback(_without_bytes)
+        request = wire.Request(wire.NUMBERS[call], OFFSET_FETCH_VERSION, 1, "console", dict(body))
+        return maybeDeferred(self._calls.dispatch, request, http_caller(principal, host))
 
     async def led_group(self, topic: str, partition: int) -> GroupID:
         """The Raft group of a partition. Waits briefly for the election in a new one.
@@ -114,16 +102,6 @@ class LeaderCalls:
             return await self._cluster.ask_leader(await self.coordinator(name), call, name)
 
         return await with_retries(self._reactor, attempt)
-
-
-def _without_bytes(response: Any) -> Any:
-    """A response without its topic ids, which the console does not need and JSON cannot carry to a peer."""
-    if isinstance(response, list):
-        return [_without_bytes(each) for each in response]
-    if isinstance(response, dict):
-        fields = response | {"spans": response["spans"].hex()} if "spans" in response else response
-        return {name: _without_bytes(each) for name, each in fields.items() if not isinstance(each, bytes)}
-    return response
 
 
 # An action of the console waits for a new controller, coordinator or leader, as a client does.

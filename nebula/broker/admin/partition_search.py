@@ -136,7 +136,7 @@ class PartitionSearcher:
         """Search one piece of a partition, from `low` up to at most `high`. With `whole`, values are not truncated.
 
         Records of aborted and open transactions are marked if `wanted` has "marked", and counted if it has
-        "uncommitted". Nodes of earlier releases do not get them.
+        "uncommitted".
         """
         replica = self._replica(topic, partition)
         low = max(low, replica.log_start)

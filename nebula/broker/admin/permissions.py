@@ -141,7 +141,7 @@ class AclHandlers:
         return self._cached_usage
 
     def _fetch_used_rules(self, name: NodeName) -> Deferred[list[Rule] | None]:
-        """Fetch the ACLs that one node has used; None if it does not respond or runs an older version."""
+        """Fetch the ACLs that one node has used; None if it does not respond."""
 
         async def ask() -> list[Rule] | None:
             try:

@@ -21,8 +21,6 @@ from nebula.broker.replicas.commit_budget import CommitBudget
 from nebula.broker.replicas.internal_producer import InternalProducer
 from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
 from nebula.cluster.transactions.records import TOPIC as TRANSACTIONS_TOPIC
-from nebula.errors.client import LEVEL_TOO_LOW, UnsupportedByBroker
-from nebula.levels import RELAYED_REQUESTS
 from nebula.model import GroupID, NebulaError, NodeName, NotLeading
 
 
@@ -30,9 +28,8 @@ def _keys(names: str) -> frozenset[int]:
     return frozenset(wire.NUMBERS[name] for name in names.split())
 
 
-RECORD_APIS = _keys("InitProducerId Produce ListOffsets Fetch")
-"""The APIs that nodes of 0.7.0 execute for their peers."""
-NODE_APIS = RECORD_APIS | _keys("""
+NODE_APIS = _keys("""
+    InitProducerId Produce ListOffsets Fetch
     OffsetForLeaderEpoch DescribeProducers WriteTxnMarkers AddPartitionsToTxn AddOffsetsToTxn TxnOffsetCommit EndTxn
     ListTransactions DescribeTransactions ListGroups DescribeGroups ConsumerGroupDescribe ShareGroupDescribe
     StreamsGroupDescribe OffsetFetch DescribeShareGroupOffsets
@@ -72,7 +69,7 @@ class KafkaRelay(NodeService):
         """Execute a request that is addressed to a node. This node executes those that any node can.
         A produce request first waits for the commit budget.
 
-        :raises UnsupportedByBroker: that node is not upgraded yet. :raises NebulaError: there is no response.
+        :raises NebulaError: there is no response.
         """
         request = wire.decode_request(memoryview(frame))
         caller = caller._replace(client_id=request.client_id)
@@ -94,12 +91,7 @@ class KafkaRelay(NodeService):
                     yield partitions[row["index"]].group
 
     async def _forward(self, node: NodeName, request: wire.Request, frame: bytearray, caller: Caller) -> bytes:
-        api, cluster = request.api_key, self._cluster
-        coordinated = _coordinated_key(request)
-        if (coordinated or api not in RECORD_APIS) and not self._is_upgraded(node):
-            error = UnsupportedByBroker(f"this action needs {node}, which runs an earlier release. Use the command")
-            error.code = LEVEL_TOO_LOW
-            raise error
+        cluster, coordinated = self._cluster, _coordinated_key(request)
         arguments = b64encode(frame).decode(), caller.principal, caller.host.removeprefix("/")
         if coordinated is None:
             response = await self._calls.ask(node, forward_kafka_request, *arguments)
@@ -109,9 +101,6 @@ class KafkaRelay(NodeService):
         group = topic.partitions[coordinating_partition(coordinated[1], len(topic.partitions))].group
         response = await cluster.ask_leader(group, forward_coordinator_request, *arguments)
         return b64decode(response)
-
-    def _is_upgraded(self, node: NodeName) -> bool:
-        return self._cluster.finalized(RELAYED_REQUESTS) or self._calls.is_served_by(node, forward_coordinator_request)
 
     async def _handle_forwarded(self, frame: str, principal: str, host: str) -> str:
         request = wire.decode_request(memoryview(bytearray(b64decode(frame))))

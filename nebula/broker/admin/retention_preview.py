@@ -19,7 +19,6 @@ from nebula.broker.replicas.rounds import visit_slowly
 from nebula.broker.upkeep.retention import CHECK_US, GroupNeeds, GroupNeedsQuery, ReplicaCheck, policy_of
 from nebula.cluster.tiering import local_retention
 from nebula.cluster.topics import Topic
-from nebula.levels import RETENTION_PREVIEW
 from nebula.model import TopicPartition
 
 
@@ -49,8 +48,6 @@ class RetentionPreview:
             policy_of(topic, configs), local_retention(configs)
         except ValueError as error:
             raise ConfigRefused(f"a config is not valid: {error}") from None
-        if not self._cluster.finalized(RETENTION_PREVIEW):
-            return None
         arrivals = await self._ask_all(find_arrivals, name, configs)
         starts = await self._ask_all(find_starts, name, configs, arrivals)
         return starts if len(starts) == len(topic.partitions) else None

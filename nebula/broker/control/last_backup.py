@@ -14,7 +14,7 @@ from nebula.cluster.commands import RecordBackup
 
 class BackupsReport(TypedDict):
     is_recorded: bool
-    """Whether the cluster's level allows it to record backups."""
+    """Always true. The commands of 0.8.0 read it."""
     age_s: float | None
     """The age of the last complete backup; None if there is none."""
     tier_grace_ms: int | None

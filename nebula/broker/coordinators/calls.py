@@ -10,7 +10,6 @@ from nebula.cluster.shares.allocation import LimitDemand, LimitGrant
 from nebula.cluster.shares.records import ShareKey
 from nebula.cluster.shares.tenant_allocation import TenantCounts, TenantDemand
 from nebula.cluster.transactions import TransactionPartition, TransactionRefused
-from nebula.levels import FAIR_QUEUES
 from nebula.model import GroupID, NodeName, Offset, Term
 
 # ── transactions ──────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -94,7 +93,7 @@ def allocate_queue_limits(group: str, node: NodeName, demand: LimitDemand, /) ->
     """Report what a node holds and wants of a queue's limits, and get its part of them."""
 
 
-@peer_call("allocate_tenant_tickets", CALL_NUMBER, ShareRefused, since=FAIR_QUEUES, timeout_s=1.0)
+@peer_call("allocate_tenant_tickets", CALL_NUMBER, ShareRefused, timeout_s=1.0)
 def allocate_tenant_tickets(group: str, node: NodeName, demand: TenantDemand, /) -> TenantCounts:
     """Report what a node holds and wants of a queue's limit per key, and get further tickets."""
 

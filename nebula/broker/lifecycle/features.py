@@ -16,7 +16,6 @@ from nebula.broker.admin.calls import (
     discard_jobs,
     list_open_transactions,
     read_jobs,
-    read_unkeyed_jobs,
 )
 from nebula.broker.admin.chaos import Chaos
 from nebula.broker.admin.console import Console
@@ -290,7 +289,6 @@ def console(node: NodeParts) -> Console:
     reader = JobReader(node.replicas, counter, find_feature(node, schedules), searcher, node.env.clock, broker.turns)
     count_jobs.serve(calls, counter.count)
     read_jobs.serve(calls, reader.read)
-    read_unkeyed_jobs.serve(calls, reader.read_unkeyed)
     count_job_keys.serve(calls, reader.count_keys)
     discard_jobs.serve(calls, JobDiscarder(reader, counter, broker.shares, node.env.clock, broker.turns).step)
     describe_queue_limits.serve(calls, broker.shares.reached_limits)

@@ -1,13 +1,13 @@
 """The result of comparing a mirror with its source: what was compared, what differs,
 and what the operator has accepted."""
 
-from collections.abc import Collection, Hashable, Iterable, Mapping
+from collections.abc import Collection, Hashable, Iterable
 from dataclasses import dataclass, field
 from itertools import zip_longest
-from typing import Any, Literal, NamedTuple, get_args
+from typing import Literal, NamedTuple, get_args
 
 from nebula.broker.mirrors.types import MirrorRefused, ObstacleStatus
-from nebula.cluster.mirrors import NOT_FENCED, MirrorLosses
+from nebula.cluster.mirrors import MirrorLosses
 from nebula.errors.words import format_count, join_names
 from nebula.model import TopicPartition
 
@@ -21,7 +21,7 @@ ACCEPTABLE: tuple[str, ...] = (*get_args(DifferenceKind), *ACTIVITY)
 LASTING = ("topics", "starts", "configs")
 """The differences that are still reported while the source cannot be compared. Losses are in the controller's state."""
 NEEDS_FENCE = "fenced"
-"""An entry in the list of accepted obstacles that asks for one more check. Earlier releases ignore it."""
+"""An entry in the list of accepted obstacles that asks for one more check."""
 MAX_NAMES = 10
 """The maximum number of names in a line."""
 MAX_LINES = 100
@@ -124,19 +124,6 @@ def _group_into_lines(obstacles: Iterable[Obstacle]) -> list[ObstacleStatus]:
 
 def obstacle_status(kind: str, text: str) -> ObstacleStatus:
     return {"kind": kind, "text": text, "is_acceptable": kind in ACCEPTABLE}
-
-
-def obstacle_details(status: Mapping[str, Any]) -> list[ObstacleStatus]:
-    """The obstacles in a mirror's status. Nodes below level 8 send only the lines, whose wording shows the kind."""
-    if "obstacle_details" in status:
-        return list(status["obstacle_details"])
-
-    def kind_of(line: str) -> str:
-        if line.startswith(NOT_FENCED):
-            return "fence"
-        return next((kind for kind in ACCEPTABLE if line.endswith(f"[{kind}]")), "")
-
-    return [obstacle_status(kind_of(line), line) for line in status["obstacles"]]
 
 
 STILL_S = 5.0

@@ -83,7 +83,7 @@ class PromotionFinisher(ClusterListener):
             topic, replica = self._cluster.topic(name), self._replicas.by_name.get(TopicPartition(name, 0))
             if topic is None and name != SCHEMAS_TOPIC:
                 self._candidates.discard(name)
-            # A restore, or the command of an earlier release, that reconciles the topic must finish first.
+            # A restore that reconciles the topic must finish first.
             elif topic and is_being_promoted(topic.own) and not (topic.copies_offsets or topic.own.get(UNRECONCILED)):
                 if replica is not None and replica.serving:
                     self._running[name] = running = Deferred.fromCoroutine(self._finish(topic, replica))

@@ -243,6 +243,7 @@ class SourceClient:
         self._host = ReactorHost(reactor, source.addresses, source.settings, BrokerEndpoints(reactor, source.tls))
         self.core = self._host.core
         self.cluster = self.core.cluster
+        self.cluster.accepts_older_nodes = True
         self._loops: set[Deferred[None]] = set()
         self.closed = False
 

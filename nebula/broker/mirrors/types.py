@@ -79,7 +79,7 @@ class MirrorVerification(TypedDict):
 class MirrorsReport(TypedDict):
     mirrors: list[MirrorStatus]
     finishes_promotions: bool
-    """Whether the cluster completes a promotion without the command that began it."""
+    """Always true. The commands of 0.8.0 read it."""
 
 
 class VerificationReport(TypedDict):

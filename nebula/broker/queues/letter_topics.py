@@ -25,7 +25,6 @@ from nebula.cluster.config_edits import LETTER_TOPICS, in_force
 from nebula.cluster.configs import effective_config
 from nebula.cluster.shares import ShareSettings
 from nebula.cluster.topics import Topic
-from nebula.levels import DEFAULT_LETTERS
 from nebula.model import Offset
 from nebula.records.letters import LETTER_SOURCES, LETTER_TOPIC_CONFIGS, LETTERS_ALLOWED, letter_sources, letter_topic
 
@@ -49,7 +48,7 @@ class LetterTopics:
 
         :raises NebulaError: it cannot be created, does not accept letters, or the controller is unavailable.
         """
-        name, lists_sources = settings.dead_letter_topic, self._cluster.finalized(DEFAULT_LETTERS)
+        name = settings.dead_letter_topic
         topic = self._cluster.topic(name) or await self._create(name)
         if LETTERS_ALLOWED not in topic.own and name == letter_topic(group) and not await self._has_had_records(topic):
             topic = await self._configure(topic, {**LETTER_TOPIC_CONFIGS, **topic.own}, ())
@@ -58,9 +57,9 @@ class LetterTopics:
         if settings.dead_letter_copies_record is not None:
             return LetterTarget(topic, settings.dead_letter_copies_record)
         origins = source.retries.topics if source.retries and source.retries.topics else (source.name,)
-        if lists_sources and (new := set(origins).difference(letter_sources(topic.own))):
+        if new := set(origins).difference(letter_sources(topic.own)):
             topic = await self._configure(topic, {}, new)
-        return LetterTarget(topic, lists_sources)
+        return LetterTarget(topic, has_copies=True)
 
     async def _create(self, name: str) -> Topic:
         if not in_force(LETTER_TOPICS, self._cluster.state.cluster_configs):

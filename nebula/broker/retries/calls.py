@@ -5,7 +5,6 @@ from typing import NamedTuple
 from nebula.broker.calls.declaration import LEADER_TERM, READ_ONLY, peer_call
 from nebula.broker.kafka.calls import APPEND_ERRORS
 from nebula.broker.schedules.types import SteeringStep
-from nebula.levels import DEFAULT_LETTERS
 from nebula.model import GroupID, InvalidBatch, NotLeading, Offset
 from nebula.records.job_selection import JobRange
 
@@ -26,11 +25,11 @@ def scan_retries(group: GroupID, first: Offset, jobs: list[JobRange] | None, /) 
     """Read some batches of a retry topic or of its schedule topic. None selects the retries of all jobs."""
 
 
-@peer_call("give_up_scheduled", LEADER_TERM, *APPEND_ERRORS, since=DEFAULT_LETTERS)
+@peer_call("give_up_scheduled", LEADER_TERM, *APPEND_ERRORS)
 def give_up_scheduled(group: str, jobs: list[JobRange] | None, start: Offset, end: Offset, /) -> SteeringStep:
     """Like `steer_retries` with the action "discard", but write the dead letter of each retry first."""
 
 
-@peer_call("give_up_due", LEADER_TERM, *APPEND_ERRORS, since=DEFAULT_LETTERS)
+@peer_call("give_up_due", LEADER_TERM, *APPEND_ERRORS)
 def give_up_due(group: str, partition: int, offsets: list[Offset], /) -> int:
     """Write the dead letters of the first of these records in a group's retry topic. Returns how many are done."""

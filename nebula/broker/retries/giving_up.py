@@ -25,7 +25,6 @@ from nebula.cluster.group_configs import share_settings
 from nebula.cluster.groups import GroupError
 from nebula.cluster.shares import ShareSettings
 from nebula.cluster.topics import BadTopicName, Topic
-from nebula.levels import DEFAULT_LETTERS
 from nebula.model import NebulaError, NotLeading, Offset, TopicPartition
 from nebula.records.job_selection import JobRange, JobSelection
 from nebula.records.record import Record
@@ -57,8 +56,6 @@ class RetryLetters:
     async def check_writable(self, group: str, retries: Topic) -> None:
         """:raises GroupError: the letters cannot be written until an operator acts."""
         try:
-            if not self._cluster.finalized(DEFAULT_LETTERS):
-                raise ClusterChangeRefused("that needs `nebula upgrade`")
             await self._letters.topics.prepare(group, self._settings(group), retries)
         except NotCaughtUp:
             raise

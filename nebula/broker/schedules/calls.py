@@ -15,7 +15,6 @@ from nebula.broker.schedules.types import (
 )
 from nebula.cluster.producers import ProducerError
 from nebula.cluster.transactions import TransactionRefused
-from nebula.levels import JOB_KEYS, SCHEDULE_LOOKUP
 from nebula.model import NotLeading, Offset
 from nebula.records.job_selection import JobSelection, UnkeyedSelection
 
@@ -51,7 +50,7 @@ def get_schedule_rules(topic: str, count: int, /) -> ScheduleStatus:
     """The status of a schedule topic that the receiver leads, with its next `count` recurring schedules."""
 
 
-@peer_call("find_schedule", READ_ONLY, NotLeading, since=SCHEDULE_LOOKUP, timeout_s=CALL_S)
+@peer_call("find_schedule", READ_ONLY, NotLeading, timeout_s=CALL_S)
 def find_schedule(topic: str, schedule_id: str, /) -> list[ListedSchedule]:
     """The pending schedule with this ID, or none, in a schedule topic that the receiver leads."""
 
@@ -74,7 +73,7 @@ def steer_retries(
     With a negative `end`, nothing changes, and the result has the offsets of the first step."""
 
 
-@peer_call("steer_keyed_retries", LEADER_TERM, *APPEND_ERRORS, since=JOB_KEYS)
+@peer_call("steer_keyed_retries", LEADER_TERM, *APPEND_ERRORS)
 def steer_keyed_retries(
     topic: str, action: RetryAction, jobs: JobSelection, start: Offset, end: Offset, /
 ) -> SteeringStep:

@@ -38,7 +38,6 @@ from nebula.broker.schedules.types import ListedSchedule, RecentDeliveries, Sche
 from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.errors.words import format_count, format_duration
-from nebula.levels import SCHEDULE_LOOKUP
 from nebula.model import DecodeError, NebulaError, NotLeading, TopicPartition
 from nebula.records.job_selection import JobSelection
 from nebula.records.schedules import schedule_topic, target_of
@@ -162,8 +161,6 @@ class Schedules(NodeService, ClusterListener):
     async def find(self, target: str, schedule_id: str, reader: Caller) -> list[ListedSchedule]:
         """The pending schedule with this ID, or none. :raises CallRefused: the reader may not read the topic."""
         self._authorizer.require(reader, Operation.READ, Resource.TOPIC, target)
-        if not self._cluster.finalized(SCHEDULE_LOOKUP):
-            return []
         return await self._ask_leader(target, find_schedule, schedule_id)
 
     def operations(self) -> Iterator[AdminOperation]:

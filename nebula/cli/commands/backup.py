@@ -118,7 +118,7 @@ def create(
     store = _open(place, s3_keys_file, s3_role, warnings.append)
     for warning in warnings:
         _print_warning(warning)
-    with connect(brokers) as client:
+    with connect(brokers, accepts_older_nodes=True) as client:
         cluster, shown = ClusterAccess(client), partial(progress, "backing up")
         writer = create_backup(
             cluster, store, topics, keep, _print_note, shown, partial_transactions=partial_transactions

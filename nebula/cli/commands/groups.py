@@ -429,7 +429,7 @@ def delete(name: str, yes: bool, brokers: BrokerList) -> None:
                 raise
             raise click.ClickException(  # the response has no message
                 f"{printable(name)} is not deleted, because its waiting retries cannot become dead letters. Check its "
-                "dead letter topic, finish any upgrade with `nebula upgrade`, or delete them with `nebula job discard`"
+                "dead letter topic, or delete them with `nebula job discard`"
             ) from None
     if retries:
         click.echo(_discards(retries, yes), err=True)

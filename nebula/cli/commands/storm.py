@@ -34,7 +34,7 @@ from nebula.platforms import require_linux
     "--upgrade-from",
     type=click.Path(exists=True, file_okay=False, resolve_path=True),
     default="",
-    help="Start with Nebula 0.7.0 or later, installed in this directory with `pip install --target`, "
+    help="Start with Nebula 0.8.0 or later, installed in this directory with `pip install --target`, "
     "and upgrade it during the test.",
 )
 @click.option(

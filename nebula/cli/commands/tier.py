@@ -143,8 +143,8 @@ def grace(period: str | None, yes: bool, brokers: BrokerList) -> None:
         raise click.UsageError(f"{period!r} is not a duration such as 12h, 7d or 0")
     with connect(brokers) as client:
         cluster = ClusterAccess(client)
-        if cluster.level() < GRACE_PERIOD.since:
-            raise click.ClickException("the cluster's level is too low for a grace period. Run `nebula upgrade`")
+        if not cluster.level():
+            raise click.ClickException("only Nebula has a grace period")
         current_ms = int(cluster.defaults().get(GRACE_PERIOD.name) or GRACE_PERIOD.default)
         if period is None:
             click.echo(format_duration(current_ms / 1000))

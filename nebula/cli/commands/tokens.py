@@ -33,8 +33,8 @@ def token() -> None:
 def create(nodes: int, brokers: BrokerList) -> None:
     """Print a join token; redirect it to a file. Until it is used, whoever has it can read and change all data."""
     with connect(brokers) as client:
-        join_token, peers, is_counted = create_token(client, TERMINAL, nodes)
-    admits = format_count(nodes, "node") if is_counted else "any number of nodes, because `nebula upgrade` has not run"
+        join_token, peers = create_token(client, TERMINAL, nodes)
+    admits = format_count(nodes, "node")
     click.echo(f"The token admits {admits}. Copy it into a FILE on the new machine, and run within one hour:", err=True)
     click.echo(f"  twistd -n nebula --id NAME --host ADDRESS --peers {peers} --join FILE", err=True)
     keep_private(sys.stdout)

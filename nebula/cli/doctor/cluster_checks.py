@@ -160,10 +160,10 @@ def _backup_findings(client: NebulaClient, node: int | None) -> Iterator[Finding
     """Report the age of the last backup, and advise a grace period. Neither changes the exit status."""
     try:
         report = fetch_report(client, report_paths.BACKUPS, node)
-    except ClientError as error:  # also from a node of an earlier release
+    except ClientError as error:
         yield Finding("unknown", "backup", None, f"not checked: {error.text or error.what}")
         return
-    if not report or not report.get("is_recorded"):  # an upgrade is not finalized
+    if not report:
         return
     if (age_s := report["age_s"]) is None:
         yield Finding("unknown", "backup", None, "no complete backup is recorded", "Run `nebula backup create`.")

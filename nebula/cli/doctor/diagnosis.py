@@ -15,7 +15,7 @@ from nebula.concurrency import map_concurrently
 from nebula.errors.client import ClientError, ControllerUnavailable, TimedOut
 from nebula.errors.words import RESCUE_RECORDS
 from nebula.operations.reports import cluster_report
-from nebula.operations.upgrade import has_first_release, upgrade_levels
+from nebula.operations.upgrade import upgrade_levels
 
 if TYPE_CHECKING:
     from nebula.client import NebulaClient
@@ -59,8 +59,6 @@ def _check_cluster(client: NebulaClient) -> tuple[list[Finding], bool]:
     """Return all findings, and whether they can be summarized. Those about Apache Kafka cannot."""
     first, levels = cluster_report(client), upgrade_levels(client)
     upgrading = list(upgrade_findings(levels))
-    if has_first_release(levels):
-        return [*upgrading, *kafka_findings(client, foreign=False)], True
     findings = None if first is None else _check_nodes(client, first, upgrading)
     return ([*kafka_findings(client)], False) if findings is None else (findings + upgrading, True)
 

@@ -9,7 +9,6 @@ from nebula.cli.advice import verbatim
 from nebula.cli.doctor.findings import Finding
 from nebula.errors.client import ClientError
 from nebula.errors.words import format_count, format_duration, join_names
-from nebula.levels import JOB_STEERING
 from nebula.operations import report_paths
 from nebula.operations.reports import REPORT_TIMEOUT_S, fetch_report
 
@@ -28,7 +27,7 @@ def failure_findings(client: NebulaClient, node: int | None) -> Iterator[Finding
     """Name the groups with failures, and the topics whose letters expire. Neither changes the exit status."""
     try:
         report = fetch_report(client, report_paths.FAILURES + "?sort=-dead_letters&rows=500", node, TIMEOUT_S)
-    except ClientError as error:  # also from a node of an earlier release
+    except ClientError as error:
         yield Finding("unknown", "failures", None, f"not checked: {error.text or error.what}")
         return
     if report is None:
@@ -98,8 +97,7 @@ def _letters(row: FailureNumbers, uncounted: int) -> str:
 def _steerable_queues(client: NebulaClient) -> set[str]:
     """The queues for which `nebula job resend` is known to work."""
     with suppress(ClientError):  # `nebula topic resend` works for any group
-        if (levels := fetch_report(client, report_paths.LEVELS)) and levels["finalized"] >= JOB_STEERING:
-            return {each.name for each in client.groups(timeout=REPORT_TIMEOUT_S) if each.protocol == "share"}
+        return {each.name for each in client.groups(timeout=REPORT_TIMEOUT_S) if each.protocol == "share"}
     return set()
 
 

@@ -1,4 +1,4 @@
-"""The checks of `nebula doctor` that use only Kafka's APIs: for Apache Kafka, and for Nebula's first release."""
+"""The checks of `nebula doctor` that use only Kafka's APIs, for Apache Kafka."""
 
 import time
 from collections.abc import Iterator
@@ -21,8 +21,8 @@ SLOW_S = 0.5
 """A metadata response that takes longer counts as a fault."""
 
 
-def kafka_findings(client: NebulaClient, foreign: bool = True) -> Iterator[Finding]:
-    """Check nodes, controller, addresses, leaders and replicas. `foreign` means that no node is known to be Nebula."""
+def kafka_findings(client: NebulaClient) -> Iterator[Finding]:
+    """Check nodes, controller, addresses, leaders and replicas."""
     began = time.monotonic()
     nodes = client.nodes()
     seconds = time.monotonic() - began
@@ -35,9 +35,8 @@ def kafka_findings(client: NebulaClient, foreign: bool = True) -> Iterator[Findi
             "bad", "a controller is elected", None, "no controller: a majority of the nodes must be running; see below"
         )
     yield from map_concurrently(_address_finding, nodes)
-    if foreign:
-        text = "these brokers are not Nebula, or run its first release, so only the standard Kafka checks were run"
-        yield Finding("unknown", "readiness", None, text)
+    text = "these brokers are not Nebula, so only the standard Kafka checks were run"
+    yield Finding("unknown", "readiness", None, text)
     yield from _partition_findings(client)
 
 

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
 from nebula.cli.doctor.findings import Finding
-from nebula.client.reports import UnknownReport
 from nebula.errors import ClientError
 from nebula.operations import report_paths
 from nebula.operations.reports import fetch_nebula_report
@@ -26,8 +25,6 @@ BOTTLENECKS: dict[Bottleneck, tuple[str, str]] = {
 def check_load(client: NebulaClient, node_id: int, name: str) -> Iterator[Finding]:
     try:
         report = fetch_nebula_report(client, report_paths.LOAD, node_id)
-    except UnknownReport:  # a node of an earlier release
-        return
     except ClientError as error:
         yield Finding("unknown", "load", name, f"not checked: {error.text or error.what}")
         return

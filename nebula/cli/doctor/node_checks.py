@@ -110,10 +110,7 @@ def _unreachable(name: str, error: ClientError) -> Finding:
 
 def _fast_path(node: NodeRow) -> Finding:
     """Report whether the node's fast path is on. The summary mentions one that is off unintentionally."""
-    language = node.get("kernel")
-    status = node.get("fast_path") or ("on" if language == "C" else f"off: {node.get('kernel_reason')}")
-    if not language:
-        return Finding("ok", "kernel", node["node"], "an older release does not report its fast path")
+    status = node["fast_path"] or "not reported"
     is_intended = status == "on" or node.get("fast_path_disabled")
     return Finding("ok" if is_intended else "unknown", "kernel", node["node"], f"fast path is {status}")
 

@@ -51,12 +51,7 @@ def describe_restrictions(client: NebulaClient, group: str) -> list[str] | None:
 
 
 def _restricted_queues(client: NebulaClient, node: int | None) -> list[RestrictedQueue]:
-    from nebula.client.reports import UnknownReport
-
-    try:
-        report = fetch_report(client, report_paths.RESTRICTED_QUEUES, node)
-    except UnknownReport:  # a cluster with a node of an earlier release has none
-        return []
+    report = fetch_report(client, report_paths.RESTRICTED_QUEUES, node)
     return report["rows"] if report else []
 
 

@@ -8,7 +8,6 @@ from nebula.broker.admin.jobs import discarding, listing, reading
 from nebula.broker.admin.tables import BadRequest
 from nebula.client.core.administration import jobs as job_calls
 from nebula.cluster.shares.records import ShareKey
-from nebula.levels import JOB_KEYS
 from nebula.wire import errors
 from tests.broker.admin.test_jobs import QueueCase
 from tests.broker.http.nodes import ALICE, allow_only, append, end_transaction, finish, replica_of
@@ -90,18 +89,6 @@ class SumTests(KeyCase):
             self.assertEqual(self.refused("job-discard", group="g", key="a", preview=is_preview).status, 403)
         body = json.dumps({"group": "g", "key": "a", "step": ["orders", 0, [[0, 9]], 0]})
         self.assertEqual(self.order(body, verb="archive")["error_code"], errors.GROUP_AUTHORIZATION_FAILED)
-
-    def test_before_the_upgrade(self):
-        """If this failed, a node of 0.7.0 would ignore a key, or pass keys on to any user."""
-        self.patch(type(self.node.cluster), "finalized", lambda _cluster, level: level < JOB_KEYS)
-        self.assertEqual({row["key"] for row in self.page()["rows"]}, {None})
-        self.assertEqual(self.keys(), {})
-        self.assertIn("nebula upgrade", self.gaps)
-        self.assertEqual(self.assertRaises(BadRequest, self.page, key="k").status, 409)
-        self.assertEqual(self.refused("job-discard", group="g", key="k", error="404").status, 409)
-        self.patch(job_calls, "JOB_KEYS", JOB_KEYS + 1)
-        self.assertEqual(self.refused("job-resend", group="g", key="k").action_code, "NEB-1111")
-        self.assertEqual(self.discard(jobs=["orders-0@1", "orders-0@6"]), 1)
 
 
 class DiscardTests(KeyCase):

@@ -12,7 +12,6 @@ from nebula.broker.admin.calls import (
     describe_queue_limits,
     discard_jobs,
     read_jobs,
-    read_unkeyed_jobs,
 )
 from nebula.broker.admin.jobs import listing
 from nebula.broker.admin.jobs.discarding import JobDiscarder
@@ -49,7 +48,6 @@ class JobCase(ConsoleCase):
         searcher = PartitionSearcher(node.replicas, JobsAtOnce(), hide=False)
         reader = JobReader(node.replicas, counter, self.schedules, searcher, node.clock, broker.turns)
         read_jobs.serve(node.peer_calls, reader.read)
-        read_unkeyed_jobs.serve(node.peer_calls, reader.read_unkeyed)
         count_job_keys.serve(node.peer_calls, reader.count_keys)
         discard_jobs.serve(node.peer_calls, JobDiscarder(reader, counter, broker.shares, node.clock, broker.turns).step)
         count_jobs.serve(node.peer_calls, counter.count)

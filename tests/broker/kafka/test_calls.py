@@ -96,9 +96,9 @@ class AnswerTests(SynchronousTestCase):
         for beyond in ({"share.version": 3}, {"metadata.version": 32}):
             self.assertEqual(self.update(beyond), errors.INVALID_UPDATE_VERSION)
 
-    def test_levels_of_kafka_4_3(self) -> None:
-        """If this failed, a script that upgrades to Kafka 4.3 would fail, or dead letters would be said to be off."""
-        self.assertEqual(self.update({"share.version": 1, "metadata.version": 30}), 0)
+    def test_a_lower_level_is_rejected(self) -> None:
+        """If this failed, dead letters would be said to be off."""
+        self.assertEqual(self.update({"share.version": 1, "metadata.version": 30}), errors.INVALID_UPDATE_VERSION)
         for version, down in ((0, {"allow_downgrade": True}), (2, {"upgrade_type": 2}), (2, {"upgrade_type": 3})):
             rows = [{"feature": "share.version", "max_version_level": 1, **down}]
             response = self.ask("UpdateFeatures", version, {"feature_updates": rows})

@@ -8,7 +8,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.mirrors import sources
 from nebula.broker.mirrors.compaction_changes import CLOSE_FOLLOWING_S, CompactionChanges, PossibleLosses
-from nebula.broker.mirrors.comparison import MAX_LINES, STILL_S, Comparison, Stillness, obstacle_details
+from nebula.broker.mirrors.comparison import MAX_LINES, STILL_S, Comparison, Stillness
 from nebula.broker.mirrors.log_comparison import MAX_LAG_S, LogComparison
 from nebula.broker.mirrors.polled_jobs import LEASE_S, MAX_JOBS, WAIT_S, PolledJobs
 from nebula.broker.mirrors.requests import parse_mirror_request
@@ -31,9 +31,8 @@ class ObstacleTests(SynchronousTestCase):
         comparison = Comparison(0.0, True)
         comparison.add("lag", "it lags", "orders")
         comparison.add("fence", NOT_FENCED, "orders")
-        for status in ({"obstacle_details": comparison.blocking_details()}, {"obstacles": comparison.blocking()}):
-            kinds = [(obstacle["kind"], obstacle["is_acceptable"]) for obstacle in obstacle_details(status)]
-            self.assertEqual(kinds, [("lag", True), ("fence", False)])
+        kinds = [(obstacle["kind"], obstacle["is_acceptable"]) for obstacle in comparison.blocking_details()]
+        self.assertEqual(kinds, [("lag", True), ("fence", False)])
         for number in range(MAX_LINES):
             comparison.add("configs", f"config {number} differs")
         last = {"kind": "", "text": "and 2 more obstacles", "is_acceptable": False}

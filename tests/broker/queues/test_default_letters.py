@@ -6,7 +6,6 @@ from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, Rem
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.group_configs import LETTERS_COPY, LETTERS_TO
 from nebula.cluster.shares.acknowledgements import AcknowledgeType
-from nebula.levels import OLDEST
 from nebula.records.columns import records_between
 from nebula.records.compression import ZSTD
 from nebula.records.letters import LETTER_SOURCES, LETTERS_ALLOWED, letter_topic, origin_of
@@ -89,14 +88,6 @@ class DefaultLetterTests(LetterCase):
         """If this failed, the letters of a group with an unusual name would wait for ever, or mix with another's."""
         names = {letter_topic(group) for group in ("a b", "a/b", "a-b", "ü", "x" * 300, "x" * 301)}
         self.assertEqual(len([self.node.broker.topics.plan(name) for name in names]), 6)
-
-    def test_a_cluster_that_can_still_be_rolled_back(self):
-        """If this failed, nodes of 0.7.0 would get a config that they do not know, or serve copies without it."""
-        self.node.cluster.state.level = OLDEST
-        self.reject(self.publish("t", "secret"))
-        (letter,) = self.records()
-        self.assertEqual((letter.value, origin_of(None, None, letter.headers).offset), (None, 3))
-        self.assertNotIn(LETTER_SOURCES, self.node.cluster.topic("dlq.g").own)
 
 
 class LetterPermissionTests(LetterCase):

@@ -1,15 +1,18 @@
 """A queue's retries follow its lag, its resets and its deletion. Real workers and a real node, in simulated time."""
 
+import contextlib
 from datetime import timedelta
 from functools import partial
 from unittest.mock import patch
 
 from nebula.client import Retry
+from nebula.client.core.administration.admin import TopicCalls
 from nebula.client.core.connections.apis import HIGHEST
 from nebula.client.core.jobs.policy import WaitingPlace
 from nebula.client.core.jobs.queue import source as queue_source
 from nebula.client.core.jobs.queue.retry_topic import RetryTopic
-from nebula.records.letters import LETTERS_ALLOWED
+from nebula.errors import TopicExists
+from nebula.records.letters import COPY_TOPIC_CONFIGS, LETTERS_ALLOWED
 from nebula.records.resends import job_of_letter
 from nebula.records.retries import GROUP_CONFIG, TOPICS_CONFIG, RetryTopicStatus
 from tests.support.apis import Api
@@ -52,10 +55,16 @@ class RetryCase(SceneCase):
     def as_released_workers(self):
         """Let workers create the topic themselves, and use any topic of its name, as those of 0.6.0 do."""
 
-        async def unmanaged(*_arguments):
-            return RetryTopicStatus.UNMANAGED
+        async def create(retry_topic, deadline):
+            with contextlib.suppress(TopicExists):
+                await TopicCalls(retry_topic._cluster).create(RETRIES, deadline, 1, configs=COPY_TOPIC_CONFIGS)
 
-        return self.patch(RetryTopic, "_status", unmanaged)
+        async def status(retry_topic, *_arguments):
+            return RetryTopicStatus.READY if await retry_topic._is_readable() else RetryTopicStatus.MISSING
+
+        patches = self.enterContext(contextlib.ExitStack())
+        patches.enter_context(patch.multiple(RetryTopic, _create=create, _status=status))
+        return patches
 
 
 class LagTests(RetryCase):
@@ -252,7 +261,7 @@ class OwnershipTests(RetryCase):
         self.do(self.admin.create_topic(RETRIES, 1))
         self.do(self.admin.publish(RETRIES, None, "mine", at=timedelta(seconds=3600)))
         self.postpone(3)
-        released.restore()
+        released.close()
         worker = Program(self.cluster, self.note)
         self.wait_for(1, 5.0)
         worker.deploy()

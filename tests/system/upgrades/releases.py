@@ -44,6 +44,7 @@ RELEASES = (
     Release("7adb52a2", 7),
     Release("add1c293", 8),
     Release("6f3c00bf", 9),
+    Release("47c5bc10", 10),
 )
 
 

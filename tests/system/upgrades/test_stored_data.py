@@ -4,7 +4,7 @@ The checkout must find all of it in that data directory, although its first star
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import NebulaClient
-from nebula.levels import NEWEST, OLDEST, SCHEDULES
+from nebula.levels import NEWEST, OLDEST
 from tests.cli.running import nebula
 from tests.system.upgrades.crashes import migrate_with_crashes
 from tests.system.upgrades.releases import RELEASES, Release
@@ -36,7 +36,7 @@ def contents(node: GateNode) -> Observations:
         found["configs"] = [configs[name].value for name in ("cleanup.policy", "retention.ms")]
         if node.release.level >= QUOTAS:
             found["quotas"] = client.quotas()
-        if node.release.level >= SCHEDULES:
+        if node.release.level >= 6:  # the first with schedules
             found["schedules"] = [(each.id, each.at) for each in client.schedules("later")[0].next]
     return found
 

@@ -44,9 +44,9 @@ class OrderTests(SynchronousTestCase):
         """If this failed, a storm would run for minutes, and then report that the upgraded nodes do not start."""
         package = Path(self.mktemp(), "nebula")
         package.mkdir(parents=True)
-        for version, is_refused in ("0.6.0", True), ("0.7.0", False), ("0.10.1", False):
+        for version, is_refused in ("0.7.0", True), ("0.8.0", False), ("0.10.1", False):
             (package / "__init__.py").write_text(f'__version__ = "{version}"\n')
-            self.assertEqual("begins with 0.7.0" in tier_problem("", None, str(package.parent)), is_refused)
+            self.assertEqual("begins with 0.8.0" in tier_problem("", None, str(package.parent)), is_refused)
 
     def test_tier_options(self) -> None:
         """If this failed, a storm would start without the store that its faults need,

@@ -9,7 +9,7 @@ from attrs import define
 
 from nebula.broker.admin.calls import DiscardStep, PartitionDiscard, discard_jobs
 from nebula.broker.admin.failures import require_coordinator
-from nebula.broker.admin.jobs.listing import parse_selection, require_job_keys
+from nebula.broker.admin.jobs.listing import parse_selection
 from nebula.broker.admin.leader_calls import LeaderCalls, LeaderMoving
 from nebula.broker.admin.partition_search import NotHere
 from nebula.broker.admin.record_actions import RecordActions
@@ -129,8 +129,6 @@ class JobActions:
     def _check_request(self, request: JobRequest) -> None:
         self._check(request.caller, Operation.DESCRIBE, Resource.GROUP, request.group)
         self._check(request.caller, Operation.ALTER_CONFIGS, Resource.GROUP, request.group)
-        if request.jobs.key is not None:
-            require_job_keys(self._cluster)
 
     async def _group(self, name: str) -> DetailedGroupReport:
         await require_coordinator(self._failures, name)
@@ -167,7 +165,6 @@ class JobActions:
         """Run or preview a step of a discard in one partition of a queue. It raises the same errors as `step`."""
         name, partition, ranges, splits = cursor
         self._check_request(request)
-        require_job_keys(self._cluster)
         self._check(request.caller, Operation.READ, Resource.TOPIC, name)
         if (topic := self._cluster.topic(name)) is None or not 0 <= partition < len(topic.partitions):
             raise BadRequest(f"There is no partition {name}-{partition}.", "", 409)

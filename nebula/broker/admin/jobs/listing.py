@@ -14,7 +14,7 @@ from typing import Literal, NamedTuple
 from attrs import define
 from twisted.internet.defer import Deferred, TimeoutError
 
-from nebula.broker.admin.calls import JobPart, JobQuery, KeyTally, count_job_keys, read_jobs, read_unkeyed_jobs
+from nebula.broker.admin.calls import JobPart, JobQuery, KeyTally, count_job_keys, read_jobs
 from nebula.broker.admin.jobs.reading import MAX_TALLIED_KEYS
 from nebula.broker.admin.leader_calls import LeaderCalls
 from nebula.broker.admin.responses.groups import GroupFailures, GroupResponse, JobError
@@ -27,7 +27,6 @@ from nebula.broker.process.clock import Clock, with_timeout
 from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.errors.words import format_count
-from nebula.levels import JOB_KEYS
 from nebula.model import GroupID, NebulaError
 from nebula.records.job_selection import ALL_JOBS, LISTED_STATES, MAX_TOP_KEYS, JobSelection, ListedState
 from nebula.records.retries import retry_topic
@@ -39,7 +38,6 @@ MAX_COUNTED_JOBS = 1000
 """The ready jobs up to which they are counted by reading. A page that is open asks once a second."""
 KEYS_S, MIN_KEYS_S = 2.0, 0.005
 """Seconds for which a page counts keys, and the least that each part gets of them."""
-LEVEL_TOO_LOW = "Keys and ready jobs need a higher cluster level.", "Upgrade all nodes, then run `nebula upgrade`."
 _CURSOR = re.compile(r"([0-3])~([\w.-]{1,249})~([0-9]{1,9})~([0-9a-f]{1,40})")
 
 
@@ -69,12 +67,6 @@ def parse_selection(jobs: object, error: object, key: object) -> JobSelection:
         raise BadRequest(f"The selection is not valid: {invalid}.") from None
 
 
-def require_job_keys(cluster: ClusterView) -> None:
-    """:raises BadRequest: nodes of an earlier release may be running, which know no keys."""
-    if not cluster.finalized(JOB_KEYS):
-        raise BadRequest(*LEVEL_TOO_LOW, 409)
-
-
 @define(eq=False, repr=False)
 class JobLister:
     """Lists a group's jobs.
@@ -96,8 +88,6 @@ class JobLister:
         count = count if query.form == "short" else 1
         parts = sorted(key for key in self._parts(group, failures, query) if key >= first and key.state in states)
         top_keys = number(parameters, "top_keys", 0, 0, MAX_TOP_KEYS)
-        if query.jobs.key is not None:
-            require_job_keys(self._cluster)
         if query.jobs.error is not None or query.jobs.key is not None:
             self._require_contents({key.topic for key in parts}, reader)
         rows, problems, cursor = list[JobRow](), list(_uncounted(group, failures, states)), None
@@ -165,8 +155,6 @@ class JobLister:
         self, query: JobQuery, group: GroupResponse, parts: list[PartKey], reader: Caller
     ) -> tuple[list[KeyRow], list[str]]:
         """Sum up the jobs by key, and say which are left out. The parts take turns, because time is limited."""
-        if not self._cluster.finalized(JOB_KEYS):
-            return [], [" ".join(LEVEL_TOO_LOW)]
         pending = deque(
             (key, 0) for key in parts if self._shows_values and self._may(reader, Operation.READ, key.topic)
         )
@@ -208,12 +196,7 @@ class JobLister:
     ) -> tuple[list[JobRow], int | None]:
         if (found := await self._locate(query, key, is_queue, reader)) is None:
             return [], None
-        raft_group, part = found
-        if self._cluster.finalized(JOB_KEYS):
-            return await self._cluster.ask_leader(raft_group, read_jobs, query, part, start, count)
-        unkeyed = query.group, query.jobs[:2], query.form
-        rows, after = await self._cluster.ask_leader(raft_group, read_unkeyed_jobs, unkeyed, part, start, count)
-        return [{**row, "key": None} for row in rows], after
+        return await self._cluster.ask_leader(found[0], read_jobs, query, found[1], start, count)
 
     async def _tally(
         self, query: JobQuery, key: PartKey, is_queue: bool, start: int, seconds: float, reader: Caller

@@ -32,7 +32,6 @@ from nebula.broker.lifecycle.operations import (
     ReportRequest,
 )
 from nebula.broker.schedules.types import SteeringStep
-from nebula.levels import JOB_KEYS
 from nebula.wire import errors
 
 ParsedStep = tuple[JobRequest, SteeringStep | None]
@@ -104,7 +103,6 @@ def _partition_operations(actions: JobActions) -> Iterator[AdminOperation]:
         parse=parse,
         subjects=lambda parsed: parsed[0].subjects(),
         run=run,
-        since=JOB_KEYS,
         is_for_group=True,
     )
 

@@ -26,7 +26,7 @@ from nebula.records.batch import walk
 from nebula.records.columns import records_at
 from nebula.records.committed_progress import unfinished_of
 from nebula.records.committed_retries import decode_retries
-from nebula.records.job_selection import JobId, JobSelection, UnkeyedSelection, first_line, key_name
+from nebula.records.job_selection import JobId, first_line, key_name
 from nebula.records.letters import details_of, failure_of, origin_of
 from nebula.records.record import Record
 from nebula.records.resends import ResendProgress, job_of_letter, key_of_letter
@@ -99,13 +99,6 @@ class JobReader:
         else:
             jobs, after = await self._search(query, part, start, count)
         return [await self._row(each, query, part) for each in jobs], after
-
-    async def read_unkeyed(
-        self, query: tuple[str, UnkeyedSelection, RecordForm], part: JobPart, start: int, count: int
-    ) -> tuple[list[JobRow], int | None]:
-        group, jobs, form = query
-        rows, after = await self.read(JobQuery(group, JobSelection(*jobs), form), part, start, count)
-        return [{**row, "key": None} for row in rows], after
 
     async def count_keys(self, query: JobQuery, part: JobPart, start: Offset, seconds: float) -> KeyTally:
         counts, oldest = dict[str | None, int](), dict[str | None, int]()

@@ -94,7 +94,7 @@ class ClusterAssessment:
         unique: dict[tuple[str, str, str], HealthProblem] = {}
         for name in sorted(self._snapshot.reporting):
             gauges = self._snapshot.nodes[name].gauges
-            for each in (*gauges.get("troubles", ()), *gauges.get("minor_troubles", ()), *gauges.get("lost_jobs", ())):
+            for each in gauges.get("troubles", ()):
                 if each["kind"] == ProblemKind.DISK and gauges["disk_full"]:
                     continue  # the verdict says that it is full already
                 # Each node measures a slightly different skew, so the texts of clock problems are not compared.

@@ -76,13 +76,8 @@ class NodeGauges(TypedDict):
     overdue: NotRequired[list[NodeName]]
     """The peers whose response to a probe is overdue."""
     troubles: NotRequired[list[HealthProblem]]
-    minor_troubles: NotRequired[list[HealthProblem]]
-    lost_jobs: NotRequired[list[HealthProblem]]
-    """Nodes of 0.7.0 report their minor problems in these two fields, and not in `troubles`."""
     long_turns: NotRequired[tuple[int, str | None]]
-    """The number of recent event-loop stalls, and a description of the longest. Earlier releases report neither these
-    nor health problems.
-    """
+    """The number of recent event-loop stalls, and a description of the longest."""
 
 
 class GroupFigures(LagForecast):
@@ -107,7 +102,6 @@ class GroupReport(GroupFigures):
 
     members: int
     partitions: NotRequired[int]
-    """Earlier releases do not report this count."""
 
 
 class DetailedGroupReport(GroupFigures):

@@ -86,7 +86,7 @@ class Verdict(_VerdictFields, total=False):
 
     only_fences: Annotated[bool, "present and true if only what a promotion has left needs attention"]
     problem_index: Annotated[int, "present if the text states a health problem: its index in `troubles`"]
-    mentions_upgrade: Annotated[bool, "whether the text says that an upgrade is in progress; absent before 0.7.0"]
+    mentions_upgrade: Annotated[bool, "whether the text says that an upgrade is in progress"]
 
 
 class LostPartition(TypedDict):

@@ -97,7 +97,7 @@ const MEMBERS = [
 
 /** @param {{group: any}} props */
 function Members({ group }) {
-  const protocol = group.protocol || "classic"; // older nodes omit it
+  const protocol = group.protocol;
   const columns = MEMBERS.filter(({ key }) => (key !== "epoch" || protocol !== "classic") && (key !== "lag" || protocol !== "share"));
   return html`<${Sheet} title=${protocol === "share" ? "Workers" : "Members"} more=${`${protocol === "classic" ? "generation" : `${protocol} protocol, epoch`} ${group.generation}, coordinator ${group.coordinator}`}>
     ${group.members.length ? html`<${Table} caption="Members" columns=${columns} rows=${group.members} id=${(row) => row.member} />` : html`<p class="soft">${protocol === "share" ? "No worker is running." : "The group has no active members."}</p>`}</${Sheet}>`;

@@ -28,8 +28,7 @@ LINE_TYPES = frozenset(
 )
 """Media types of a body in which each line is a record."""
 NDJSON = "application/x-ndjson"
-"""The only one of them with that meaning in 0.2.0.
-With the others, a body that has no record line is still one value."""
+"""With the other types, a body that has no record line is one value."""
 STORED_WHOLE = "No line of the body is a record, so the body was stored as one value. lines=true refuses such a body"
 STORED_AS_LINES = "Each line was stored as a record. lines=false stores the body as one value"
 CREDENTIALS = ("authorization", "proxy-authorization", "cookie")

@@ -68,7 +68,6 @@ from nebula.cluster.mirrors import MIRROR, PROMOTED
 from nebula.cluster.schedules import following_edits, validate_schedule_configs
 from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import Topic, validate_name
-from nebula.levels import DEFAULT_LETTERS
 from nebula.records.letters import letter_sources, letter_topic
 from nebula.records.retries import RetryOwner
 from nebula.wire import bodies, errors
@@ -171,8 +170,7 @@ class ConfigApi:
         """A group's configs, including defaults. The group need not exist."""
         cluster, own_configs = self.cluster.state.cluster_configs, self.cluster.state.group_configs.get(name, {})
         effective, node_defaults, rows = in_effect(own_configs, cluster), usual_configs(self.settings), []
-        if self.cluster.finalized(DEFAULT_LETTERS):  # until then, workers must set it for the nodes of 0.7.0
-            node_defaults[LETTERS_TO.name] = letter_topic(name)
+        node_defaults[LETTERS_TO.name] = letter_topic(name)
         for key, definition in sorted(GROUPS.items()):
             chain = [_synonym(key, effective[key], SOURCE_GROUP)] if key in own_configs else []
             if key in (inherited := in_effect({}, cluster)):

@@ -41,8 +41,7 @@ EMPTY_RESPONSE: bodies.MetadataResponse = {"brokers": [], "controller_id": -1, "
 CLIENTS_THAT_FAIL_OVER = ("nebula",)
 """Clients that ignore an empty response, ask the node why it is waiting (DescribeCluster), and try another node."""
 CLIENTS_THAT_SKIP_INTERNAL = ("nebula", "kafka-python")
-"""Clients to which a schedule topic is not reported as internal. The backups and mirrors of Nebula 0.4.0 would skip it,
-and kafka-python would refuse to produce to it."""
+"""Clients to which a schedule topic is not reported as internal. kafka-python would refuse to produce to it."""
 WantedTopic = tuple[str | None, bytes | None]
 """A topic's name or ID."""
 

@@ -13,7 +13,6 @@ from nebula.broker.control.identity import Identity
 from nebula.broker.control.view import ClusterView
 from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.auth_modes import AuthMode, SetAuthMode, requires_auth
-from nebula.levels import CLUSTER_AUTH
 from nebula.model import NebulaError
 
 
@@ -65,7 +64,7 @@ class ClusterAuth(ClusterListener):
             self._close()
 
     def _report(self) -> None:
-        if not self._is_current or self._is_reporting or not self._view.finalized(CLUSTER_AUTH):
+        if not self._is_current or self._is_reporting:
             return
         me, mode = self._identity.node, self._mode()
         if self._view.state.access.auth_modes.get(me, AuthMode.OPEN) is not mode:

@@ -8,7 +8,6 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.security.cluster_secret.report_types import JoinTokenRow
 from nebula.broker.security.trust.token import TOKEN_LIFETIME_S, digest_of
 from nebula.cluster.access.tokens import AddCountedJoinToken, AddJoinToken, RevokeJoinToken, UseJoinToken
-from nebula.levels import COUNTED_JOINS
 
 
 class Invitations:
@@ -24,16 +23,10 @@ class Invitations:
         self._wall_ms = wall_ms
         self._secret_name = secret
 
-    @property
-    def counts_joins(self) -> bool:
-        """Whether a new token is limited to a number of nodes."""
-        return self._view.finalized(COUNTED_JOINS)
-
     async def add(self, token_id: str, digest: str, nodes: int) -> None:
         """Accept the token with this id and digest for an hour."""
         token = token_id, digest, self._secret_name(), self._wall_ms() + int(TOKEN_LIFETIME_S * 1000)
-        command = AddCountedJoinToken(*token, nodes) if self.counts_joins else AddJoinToken(*token)
-        result_or_raise(await self._view.submit(command))
+        result_or_raise(await self._view.submit(AddCountedJoinToken(*token, nodes)))
 
     async def revoke(self, token_id: str) -> None:
         result_or_raise(await self._view.submit(RevokeJoinToken(token_id)))

@@ -308,7 +308,7 @@ class NodeSecurity(NodeService):
             **report,
             "port": self._listeners.gossip[1],
             "tokens": self.tokens.rows(),
-            "counts_joins": self.tokens.counts_joins,
+            "counts_joins": True,
             "waits": self._unfinished_nodes(),
             "first_login": self.trust is not None and self._first_credentials.has_derived_password(self.trust.secrets),
         }

@@ -37,7 +37,7 @@ class SecurityReport(TrustReport):
     """The gossip port."""
     tokens: list[JoinTokenRow]
     counts_joins: NotRequired[bool]
-    """Whether a new token is limited to a number of nodes."""
+    """Always true. The commands of 0.8.0 read it."""
     waits: dict[str, str]
     """The nodes that have not finished a secret rotation, with the reasons."""
     first_login: bool

@@ -17,10 +17,8 @@ from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.consuming.offsets import EARLIEST, list_offsets
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.membership.commits import CommittedOffset
-from nebula.client.core.producing.schedules import cluster_level
 from nebula.client.core.records.building import Message
 from nebula.errors.client import (
-    LEVEL_TOO_LOW,
     InvalidArgument,
     InvalidRequest,
     NotAuthorised,
@@ -28,7 +26,6 @@ from nebula.errors.client import (
     UnsupportedByBroker,
     from_kafka,
 )
-from nebula.levels import JOB_KEYS
 from nebula.model import Offset, TopicPartition
 from nebula.records.group_resets import skip_records
 from nebula.records.job_selection import ALL_JOBS, JobId, JobSelection, WaitingState, matches_error
@@ -164,8 +161,6 @@ class JobCalls:
         self._cluster, self._group, self._seconds = cluster, group, seconds
 
     async def page(self, limit: int, **parameters: str | None) -> JobPage:
-        if parameters.get("key"):
-            await self._has_keys(is_required=True)
         jobs, incomplete, first = list[JobInfo](), None, None
         while True:
             page = await self._list(rows=str(min(MAX_PAGE_JOBS, limit - len(jobs))), **parameters)
@@ -180,9 +175,8 @@ class JobCalls:
                     errors = [each for each in errors if each.state == state]
                 if wanted := parameters.get("error"):
                     errors = [each for each in errors if matches_error(wanted, each.error)]
-                # Nodes of 0.7.0 lack the other fields.
-                is_exact, keys = first.get("ready_is_exact", False), list(map(_key_count, first.get("keys", ())))
-                gaps = first.get("keys_incomplete")
+                is_exact, keys = first["ready_is_exact"], list(map(_key_count, first["keys"]))
+                gaps = first["keys_incomplete"]
                 return JobPage(jobs, first["counts"], errors, page["next"], incomplete, is_exact, keys, gaps)
 
     async def describe(self, job: str) -> JobInfo | None:
@@ -199,8 +193,6 @@ class JobCalls:
 
     async def letter_topics(self, jobs: JobSelection) -> list[str]:
         """The topics from which these dead letters of the group can be resent."""
-        if jobs.key is not None:
-            await self._has_keys(is_required=True)
         deadline = self._cluster.loop.now + self._seconds
         while (page := await self._list(rows="0", state="dead"))["incomplete"]:
             await self._wait(page["incomplete"], deadline)
@@ -225,14 +217,13 @@ class JobCalls:
         ids = None if jobs.ids is None else [str(each) for each in jobs.ids]
         body = {"group": self._group, "jobs": ids, "error": jobs.error, "all": jobs == ALL_JOBS}
         body |= {"key": jobs.key, "state": state}
-        until, is_required = self._cluster.loop.now + seconds, jobs.key is not None or state == "ready"
-        has_keys = (is_required or verb == "discard") and await self._has_keys(is_required)
+        until = self._cluster.loop.now + seconds
         partitions: dict[tuple[str, int], OffsetPairs] = {}
         if planned is not None:
             partitions = _planned_ranges(planned) if verb == "discard" else {}
             if topics := sorted({topic for topic, _index in partitions}):
                 await self._query("jobs/plan/" + json.dumps(body | {"step": topics}))
-        elif has_keys and verb == "discard":  # first, because it checks the permissions for all topics
+        elif verb == "discard":  # first, because it checks the permissions for all topics
             found = await self._query("jobs/partitions/" + json.dumps(body))
             partitions = {(topic, index): [(0, LAST_OFFSET)] for topic, index in found}
         parts = [await self._steer_retries(verb, body, is_dry, planned, until)]
@@ -278,16 +269,6 @@ class JobCalls:
             "Repeat this when the workers have finished some of those."
         )
         return JobPlan(total, offsets, scattered)
-
-    async def _has_keys(self, is_required: bool) -> bool:
-        """Whether all nodes select jobs by key, and discard ready ones. Others would ignore the key."""
-        level = await cluster_level(self._cluster, self._cluster.loop.now + self._seconds)
-        if level < JOB_KEYS and is_required:
-            error = UnsupportedByBroker(f"keys and ready jobs need Nebula's cluster level {JOB_KEYS}, of release 0.8")
-            if level:  # Kafka has none
-                error.code = LEVEL_TOO_LOW
-            raise error
-        return level >= JOB_KEYS
 
     async def _wait(self, problem: str | None, deadline: float) -> None:
         if problem is not None and self._cluster.loop.now >= deadline:

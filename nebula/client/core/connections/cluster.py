@@ -93,6 +93,8 @@ class Cluster:
         self._suspected: dict[Address, bool] = {}
         """Nodes with an overdue response, by address. True if a new connection got no response either."""
         self._refreshes: dict[tuple[str, ...] | None, Promise[None]] = {}
+        self.accepts_older_nodes = False
+        """Whether nodes of releases before `nebula.levels.OLDEST` are used, as backups and mirrors do."""
         self.met = False
         """Whether any node has ever responded."""
         self._sasl_versions: SaslVersions | None = None
@@ -130,6 +132,7 @@ class Cluster:
                 self._on_late_response,
                 lambda: self.met,
                 self._sasl_versions,
+                self.accepts_older_nodes,
             )
             self._connections[address, purpose] = found
             found.ready.then(partial(self._on_connect_result, found))

@@ -28,7 +28,7 @@ from nebula.errors.client import (
     UnsupportedByBroker,
     from_kafka,
 )
-from nebula.levels import LEVEL_FEATURE
+from nebula.levels import LEVEL_FEATURE, OLDEST, OLDEST_VERSION
 from nebula.model import Buffer, DecodeError, NebulaError
 from nebula.wire import errors
 from nebula.wire.client import ClientConnection, NotServed
@@ -38,6 +38,10 @@ from nebula.wire.scram import sasl_prepare
 if TYPE_CHECKING:
     from nebula.wire import bodies
 
+TOO_OLD = (
+    f"{{address}} runs a release of Nebula before {OLDEST_VERSION}, which the clients and commands of this release do "
+    "not support. Upgrade the nodes first, or use the client of their release"
+)
 TLS_ALERT = b"\x15\x03"
 STALL_CHECKS = 4
 """How often within `stall_timeout` the connection checks whether anything has come. One long wait would blame the node
@@ -92,6 +96,7 @@ class Connection:
         on_late: Callable[[Connection], object] = lambda _connection: None,
         met: Callable[[], bool] = lambda: False,
         sasl_versions: SaslVersions | None = None,
+        accepts_older_nodes: bool = False,
     ) -> None:
         """`on_late` is called when a request is in flight and the node has been silent for `stall_timeout`,
         then for twice that, and so on. `met` is whether any node of the cluster has responded before.
@@ -110,6 +115,7 @@ class Connection:
         self._network = network
         self._settings = settings
         self._on_late = on_late
+        self._accepts_older_nodes = accepts_older_nodes
         self._has_reached_cluster = met
         self._silent_checks = 0
         """The number of consecutive checks since the last received data."""
@@ -389,7 +395,9 @@ class Connection:
             if self._timer is not None:  # the timeout for connecting; from now on the oldest request has the deadline
                 self._timer.cancel()
                 self._timer = None
-            if self._authenticates_at_once:
+            if self._wire.supported.get(LEVEL_FEATURE, OLDEST) < OLDEST and not self._accepts_older_nodes:
+                self.close(UnsupportedByBroker(TOO_OLD.format(address=self.address)))
+            elif self._authenticates_at_once:
                 self._schedule_check(self._loop.now + self._settings.request_timeout)
             elif wanted(self._settings):
                 self._authenticate()

@@ -165,9 +165,9 @@ class VerdictTests(AssessmentCase):
         ):
             self.report("n2", troubles=troubles)
             self.assertEqual((self.outcome()[0], self.text[: len(text)]), (status, text))
-        self.report("n2", minor_troubles=[problem("file_system")])
+        self.report("n2", troubles=[problem("file_system") | {"minor": True}])
         self.assertEqual((self.outcome()[0], self.text[:13]), ("ok", "A file_system"))
-        self.report("n2", minor_troubles=[], lost_jobs=[problem("lost_jobs"), problem("dead_letter") | {"minor": True}])
+        self.report("n2", troubles=[problem("lost_jobs") | {"minor": True}, problem("dead_letter") | {"minor": True}])
         self.assertEqual(self.outcome()[0], "ok")
 
     def test_problems_beside_a_missing_node(self):

@@ -16,7 +16,7 @@ from nebula.broker.settings import NodeSettings
 from nebula.client.deferred import Client
 from nebula.cluster.access.register import Access
 from nebula.cluster.needed_levels import needed_level
-from nebula.levels import CLUSTER_AUTH, OLDEST
+from nebula.levels import OLDEST
 from nebula.testing.clock import until
 from nebula.testing.processes import free_base
 from tests.support.simulator.disk import SimulatedDisk
@@ -28,7 +28,7 @@ class ModeTests(SynchronousTestCase):
     """Nodes that share one state."""
 
     def setUp(self):
-        self.state, self.level = SimpleNamespace(access=Access(), nodes={}), CLUSTER_AUTH
+        self.state, self.level = SimpleNamespace(access=Access(), nodes={}), OLDEST
         self.disk, self.nodes = SimulatedDisk(), {}
 
     def submit(self, command):
@@ -110,15 +110,6 @@ class ModeTests(SynchronousTestCase):
         self.nodes["n2"].identity.secure()
         self.requiring()
         self.assertEqual([self.nodes[name].identity.auth_required for name in ("n1", "n2")], [True, False])
-
-    def test_an_upgrade(self):
-        """If this failed, an upgrade would stop older nodes, open a node, or leave one open afterwards."""
-        self.level = OLDEST
-        self.start("n1", born_secured=True)
-        self.start("n2", "off", born_secured=True)
-        self.assertEqual(self.requiring(), {"n1"})
-        self.level = CLUSTER_AUTH
-        self.assertEqual(self.requiring(), {"n1", "n2"})
 
 
 class RealNodeTests(TestCase):

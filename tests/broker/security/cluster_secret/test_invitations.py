@@ -11,10 +11,8 @@ from nebula.broker.control.controller import OLDER_NODES
 from nebula.broker.security.cluster_secret.invitations import Invitations
 from nebula.broker.security.trust.secret import Secret
 from nebula.broker.security.trust.token import TOKEN_LIFETIME_S, JoinToken, NoToken, authority_of
-from nebula.cluster.access.tokens import MAX_JOIN_TOKENS, UseJoinToken
-from nebula.cluster.needed_levels import needed_level
+from nebula.cluster.access.tokens import MAX_JOIN_TOKENS
 from nebula.cluster.state import ClusterState
-from nebula.levels import COUNTED_JOINS, OLDEST
 from nebula.model import NebulaError
 from tests.support.simulator.broker import ManualBroker
 
@@ -49,19 +47,17 @@ class TokensTests(SynchronousTestCase):
         """If this failed, a user could join with an expired, revoked or guessed token,
         or with one for a replaced secret."""
         tokens, token = self.tokens, self.token
-        for level in (OLDEST, COUNTED_JOINS):
-            self.node.cluster.state.level = level
-            self.assertFalse(self.admits())
-            for revoke in (
-                lambda: setattr(self, "now_ms", self.now_ms + TOKEN_LIFETIME_S * 1000),
-                lambda: setattr(self, "secret", self.secret + "'"),
-                lambda: self.apply(tokens.revoke(token.id)),
-            ):
-                self.add()
-                self.assertFalse(self.apply(tokens.admit(token.id, token.digest, "guesser")))
-                self.assertTrue(self.admits())
-                revoke()
-                self.assertEqual((self.admits(), tokens.rows()), (False, []))
+        self.assertFalse(self.admits())
+        for revoke in (
+            lambda: setattr(self, "now_ms", self.now_ms + TOKEN_LIFETIME_S * 1000),
+            lambda: setattr(self, "secret", self.secret + "'"),
+            lambda: self.apply(tokens.revoke(token.id)),
+        ):
+            self.add()
+            self.assertFalse(self.apply(tokens.admit(token.id, token.digest, "guesser")))
+            self.assertTrue(self.admits())
+            revoke()
+            self.assertEqual((self.admits(), tokens.rows()), (False, []))
         for number in range(MAX_JOIN_TOKENS + 5):
             self.apply(tokens.add(str(number), token.digest, 1))
         self.assertEqual(len(tokens.rows()), MAX_JOIN_TOKENS)
@@ -80,15 +76,6 @@ class TokensTests(SynchronousTestCase):
         joins = [Deferred.fromCoroutine(self.start().admit(self.token.id, self.token.secret, claim)) for claim in "ab"]
         self.node.run()
         self.assertEqual(list(map(self.successResultOf, joins)), [True, False])
-
-    def test_a_token_before_the_upgrade_is_finalized(self) -> None:
-        """If this failed, nodes of the previous release would stop at a command or a snapshot that they cannot read."""
-        state = self.node.cluster.state
-        state.level = OLDEST
-        self.add()
-        self.assertEqual([self.admits("a"), self.admits(""), self.tokens.counts_joins], [True, True, False])
-        self.assertEqual(list(map(len, state.access.join_tokens.to_json())), [4])
-        self.assertEqual(needed_level(UseJoinToken("id", "claim")), COUNTED_JOINS)
 
     def test_restart(self) -> None:
         """If this failed, a restart would void a token, or revive one that was used or revoked."""

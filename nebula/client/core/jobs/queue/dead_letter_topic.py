@@ -1,4 +1,4 @@
-"""Sets up a share group's dead letter topic. Without one, Kafka and nodes before 0.8.0 lose the jobs that they give up.
+"""Sets up a share group's dead letter topic. Without one, Kafka loses the jobs that it gives up.
 
 A worker checks when it starts. A loop checks only before a last attempt or a rejection, so that a program without
 failing jobs creates no topic. Both check again if a leader reports that the topic is missing.
@@ -15,7 +15,7 @@ from nebula.client.core.membership.coordinated_group import CoordinatedMembershi
 from nebula.client.core.producing.schedules import cluster_level
 from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, NotAuthorised
 from nebula.errors.permissions import TO_ALLOW, command
-from nebula.levels import DEFAULT_LETTERS
+from nebula.levels import OLDEST
 from nebula.model import TopicPartition
 from nebula.records.letters import letter_topic
 
@@ -89,7 +89,7 @@ class QueueDeadLetters:
             await self._set_up(deadline)
         except ClientError as error:
             is_refusal = not error.retriable and not isinstance(error, CancelledByCaller | ClientClosed)
-            if not is_refusal or await cluster_level(self._cluster, deadline) < DEFAULT_LETTERS:
+            if not is_refusal or await cluster_level(self._cluster, deadline) < OLDEST:
                 raise
 
     async def _set_up(self, deadline: float) -> None:

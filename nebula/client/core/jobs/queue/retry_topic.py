@@ -3,13 +3,11 @@
 import math
 import shlex
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import quote
 
 from nebula.client.core.administration.acls import OPERATIONS
-from nebula.client.core.administration.admin import TopicCalls
 from nebula.client.core.administration.groups import GroupCalls
 from nebula.client.core.connections.apis import METADATA
 from nebula.client.core.connections.cluster import Cluster
@@ -32,9 +30,7 @@ from nebula.errors.client import (
     UnsupportedByBroker,
 )
 from nebula.errors.permissions import command
-from nebula.levels import OWNED_RETRIES, SCHEDULES
 from nebula.model import TopicPartition
-from nebula.records.letters import COPY_TOPIC_CONFIGS
 from nebula.records.retries import (
     CREATE_TOPIC,
     FIND_TOPIC,
@@ -100,22 +96,18 @@ class RetryTopic:
 
     async def discover(self) -> None:
         """Subscribe once the topic exists, because any worker of the group must be able to run a retry."""
-        may_ask_for_topic = True
         while self._consumer.closed is None:
             try:
                 if self.name not in self._consumer.membership.topics:
                     status = await self._status(FIND_TOPIC, self._loop.now + self._cluster.settings.request_timeout)
                     if status in (RetryTopicStatus.READY, RetryTopicStatus.MIXED):
                         self._consumer.add_topic(self.name)
-                    is_unmanaged = status == RetryTopicStatus.UNMANAGED and may_ask_for_topic
-                    if status == RetryTopicStatus.READY or (is_unmanaged and await self._is_readable()):
+                    if status == RetryTopicStatus.READY:
                         await self.set_up()
                 elif all(tp.topic != self.name for tp in self._consumer.positions):
                     await self._warn_if_denied()
             except CancelledByCaller, ClientClosed:
                 raise
-            except NotAuthorised:
-                may_ask_for_topic = False  # each further refusal would be in the broker's log
             except ClientError:
                 pass
             finally:
@@ -144,7 +136,7 @@ class RetryTopic:
 
     async def _status(self, request: int, deadline: float) -> int:
         """Ask the group's coordinator for the topic, once the group exists."""
-        if await cluster_level(self._cluster, deadline) < OWNED_RETRIES:
+        if not await cluster_level(self._cluster, deadline):
             return RetryTopicStatus.UNMANAGED
         ask = partial(GroupCalls(self._cluster).retry_topic_status, self._group, self._topics, request, deadline)
         while (status := await ask()) == RetryTopicStatus.NO_GROUP:
@@ -155,7 +147,6 @@ class RetryTopic:
 
     async def _create(self, deadline: float) -> None:
         """Create the topic, unless it exists. :raises ClientError: this worker cannot store retries in it."""
-        cluster = self._cluster
         match await self._status(CREATE_TOPIC, deadline):
             case RetryTopicStatus.MISSING:
                 raise NoSuchTopic(f"no topic of group {self._group!r} is open yet")
@@ -165,11 +156,8 @@ class RetryTopic:
                 raise TopicExists(FOREIGN_TOPIC.format(config=f"{GROUP_CONFIG}={quote(self._group)}"))
             case RetryTopicStatus.DENIED:
                 raise self._denial()
-            case RetryTopicStatus.UNMANAGED if await cluster_level(cluster, deadline) < SCHEDULES:
+            case RetryTopicStatus.UNMANAGED:
                 raise UnsupportedByBroker(UNSUPPORTED)
-            case RetryTopicStatus.UNMANAGED if await cluster.missing_topics([self.name], deadline):
-                with suppress(TopicExists):
-                    await TopicCalls(cluster).create(self.name, deadline, 1, configs=COPY_TOPIC_CONFIGS)
 
     def set_up(self) -> Task[bytes]:
         """Make the topic ready for schedules, unless it is. The task fails with a ClientError if that is impossible."""
@@ -328,8 +316,7 @@ class RetryTopic:
         if isinstance(error, NotAuthorised) and error.kafka_code == errors.TOPIC_AUTHORIZATION_FAILED:
             grant = command(self._cluster.settings.user or "USER", "CREATE,READ,WRITE", "TOPIC", self.name)
             error = NotAuthorised(
-                f"the worker needs `read` on all topics of its group, and cluster level {OWNED_RETRIES}. "
-                f"Otherwise, an administrator can run: {grant}"
+                f"the worker needs `read` on all topics of its group. Otherwise, an administrator can run: {grant}"
             )
         which = "a job" if isinstance(error, RecordTooLarge) else "jobs"
         self._warn(
