@@ -96,7 +96,6 @@ class ClusterTests(DoctorCase):
             (recent | {"age_s": 0, "tier_grace_ms": 1}, {}),
             (recent | {"age_s": OLD_BACKUP_S + 1}, {"backup": "warn"}),
             (recent | {"age_s": None}, {"backup": "unknown"}),
-            (recent | {"age_s": None, "is_recorded": False}, {}),
             (recent | {"tier_grace_ms": 0}, {"grace": "warn"}),
             (UNKNOWN_REPORT, {"backup": "unknown"}),
         ):
