@@ -6,35 +6,30 @@ from contextlib import suppress
 from nebula.backup.catalog import BackupFailed, Catalog
 from nebula.backup.checking import join_abridged
 from nebula.backup.cluster_access import ClusterAccess, send_concurrently
+from nebula.cluster.config_deletions import consumed_age_ms
 from nebula.cluster.config_edits import GRACE_PERIOD, INHERITED, in_force, topic_defaults
-from nebula.cluster.configs import RETENTION_MS, effective_config
+from nebula.cluster.configs import CONSUMED, effective_config
 from nebula.cluster.equality import inherited_differences
 from nebula.cluster.topics import INTERNAL
 from nebula.errors.client import NoSuchTopic, NotAuthorised
 from nebula.errors.words import format_duration
 
 POLICY = "cleanup.policy"
-RETENTION_LIMITS = ("retention.ms", "retention.bytes")
+RETENTION_LIMITS = ("retention.ms", "retention.bytes", "nebula.retention.segments")
 
 
 def _policies(configs: Mapping[str, str]) -> set[str]:
     return {each.strip() for each in effective_config(configs, POLICY).split(",")} - {""}
 
 
-def _keeping_value(configs: Mapping[str, str], name: str) -> str:
-    """The value to set so that a topic keeps what `configs` keep. A retention that nobody has set keeps unread records
-    of any age."""
-    return configs.get(name, "-1") if name == RETENTION_MS else effective_config(configs, name)
-
-
 def _deleting_configs(before: Mapping[str, str], after: Mapping[str, str]) -> list[str]:
     """The names of the topic configs whose values `after` can delete records that the values `before` keep."""
     names = [POLICY] if _policies(after) - _policies(before) else []
     for name in RETENTION_LIMITS:
-        old, new = int(_keeping_value(before, name)), int(_keeping_value(after, name))
+        old, new = int(effective_config(before, name)), int(effective_config(after, name))
         if new >= 0 and (old < 0 or new < old):  # a negative value is no limit
             names.append(name)
-    return names
+    return [*names, CONSUMED] if consumed_age_ms(after) < consumed_age_ms(before) else names
 
 
 def values_to_keep(
@@ -59,7 +54,7 @@ def values_to_keep(
     merged = target | source
     if is_whole:
         _check_other_topics(cluster, restored, target, merged)
-    overrides = {name: _keeping_value(source, name) for name in _deleting_configs(source, merged)}
+    overrides = {name: effective_config(source, name) for name in _deleting_configs(source, merged)}
     if overrides:
         notes.append(
             "this cluster's defaults could delete restored records, so topics without a value of their own get "
@@ -116,7 +111,7 @@ def _check_other_topics(
     if at_risk:
         names = sorted(set().union(*at_risk.values()))
         defaults = ", ".join(f"{name}={effective_config(after, name)}" for name in names)
-        options = " ".join(f"-c {name}={_keeping_value(before, name)}" for name in names)
+        options = " ".join(f"-c {name}={effective_config(before, name)}" for name in names)
         raise BackupFailed(
             f"this would set the cluster's defaults to {defaults}, which could delete records of "
             f"{join_abridged(list(at_risk), ', ')}. Select single topics with -t, or first give those topics their own "

@@ -169,7 +169,8 @@ class NebulaNode(MultiService):
         self.broker, self.http_users = self._clients.broker, self._clients.http_users
         self.server, self.coordinators, self.publisher = self.broker.server, self.broker.groups, self.broker.publisher
 
-        self.upkeep = tree.add("upkeep", self._create_upkeep()).upkeep
+        upkeep = tree.add("upkeep", self._create_upkeep())
+        self.upkeep, self.retention = upkeep.upkeep, upkeep.preview
 
         tree.open_ports()  # all settings are checked by now, and gossip and the reports announce these ports
         self.gossip = tree.add("gossip", self._create_gossip()).protocol

@@ -1,20 +1,18 @@
 """Decides what to delete of a partition's log, by its topic's configs. The broker's cleaner carries it out.
 
-Retention decides where the log shall begin.
+Retention decides where the log shall begin. Without a limit, and without rule 4, it deletes nothing.
 
 Rules:
 
 1. Only whole segments are deleted, oldest first.
    The active segment (the one that is written to) and segments that are not committed stay.
-2. A segment is due if it is too old (`retention.ms`), by both its timestamps and its arrival,
+2. A segment is *due* if it is too old (`retention.ms`), by both its timestamps and its arrival,
    or if the log is too large (`retention.bytes`) or has too many segments (`nebula.retention.segments`).
-3. Under a limit that somebody has set, segments that a live consumer group has not consumed are kept even if they are
-   due (`nebula.retention.groups`), up to `nebula.retention.group.bytes`. While it is unknown what the groups have
-   consumed, they count as having consumed nothing. A share group is always live.
-4. The default age limit, which nobody has set, deletes only what every group has finished, live or not. So it deletes
-   nothing without a group. `nebula.retention.group.bytes` limits this only if somebody has set that.
-5. Segments that *every* group has consumed may be deleted before they are due, if the topic says so
-   (`nebula.retention.consumed`).
+3. A due segment stays while a *live* group, which still reads the topic, has not passed it (`nebula.retention.groups`).
+   That keeps at most `nebula.retention.group.bytes`, and lasts for at most `nebula.retention.group.idle.ms`.
+   While the groups' positions are unknown, they count as having passed nothing.
+4. With `nebula.retention.consumed`, a segment is also deleted once it has the minimum age, and *every* group of the
+   topic has passed it, live or not. A topic without a group keeps it.
 
 Compaction is worth a pass in two cases. Either at least `min.cleanable.dirty.ratio` of the bytes that may be compacted
 were not compacted before, or one of their records is older than `max.compaction.lag.ms`. Active segments cannot be
@@ -25,7 +23,16 @@ from bisect import bisect_left, bisect_right
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from nebula.cluster.configs import INT64_MAX, RETENTION_MS, UNRECONCILED, effective_config, is_being_promoted, is_tiered
+from nebula.cluster.configs import (
+    CONSUMED,
+    INT64_MAX,
+    TOMBSTONE_MS,
+    UNRECONCILED,
+    effective_config,
+    is_being_promoted,
+    is_tiered,
+    tombstone_ms,
+)
 from nebula.model import Offset
 
 MAX_AGE_CHECKS = 8
@@ -83,7 +90,7 @@ class NeededOffsets(NamedTuple):
     known: bool
     """Whether all coordinators have responded."""
     live: Offset | None = None
-    """The smallest offset that a live group has committed; None if no live group reads here."""
+    """The smallest position of the groups that still read the topic; None if there is none."""
     every: Offset | None = None
     """The smallest offset that any group has committed, which is 0 for a group without a position here;
     None if the topic has no group."""
@@ -101,9 +108,11 @@ class RetentionConfig(NamedTuple):
     idle_ms: int
     consumed: bool
     segment_ms: int
-    by_default: bool = False
-    """Whether rule 4 applies to `ms`."""
-    is_group_bytes_set: bool = False
+    """The age at which the active segment ends. A record can outlast its limit by the age of its segment."""
+    consumed_ms: int = 0
+    """The minimum age of rule 4."""
+    delay_ms: int = -1
+    """The time limit of rule 3."""
 
     @classmethod
     def of(cls, configs: Mapping[str, str]) -> RetentionConfig:
@@ -112,29 +121,51 @@ class RetentionConfig(NamedTuple):
         def number(name: str) -> int:
             return int(effective_config(configs, name))
 
-        def flag(name: str) -> bool:
-            return effective_config(configs, name) == "true"
-
-        policies = effective_config(configs, "cleanup.policy").split(",")
-        compact = "compact" in policies
+        policies, consumed = effective_config(configs, "cleanup.policy").split(","), effective_config(configs, CONSUMED)
+        consumed_ms = 0 if consumed in ("true", "false") else int(consumed)
+        ages_ms = [number("segment.ms"), *([number("max.compaction.lag.ms")] if "compact" in policies else ())]
+        ages_ms += [each for each in (number("retention.ms"), consumed_ms) if each > 0 and "delete" in policies]
         return cls(
-            "delete" in policies,
-            number("retention.ms"),
-            number("retention.bytes"),
-            -1 if is_tiered(configs) else number("nebula.retention.segments"),  # it limits only local files
-            flag("nebula.retention.groups"),
-            number("nebula.retention.group.bytes"),
-            number("nebula.retention.group.idle.ms"),
-            flag("nebula.retention.consumed"),
-            min(number("segment.ms"), number("max.compaction.lag.ms")) if compact else number("segment.ms"),
-            RETENTION_MS not in configs and flag("nebula.retention.groups"),
-            "nebula.retention.group.bytes" in configs,
+            delete="delete" in policies,
+            ms=number("retention.ms"),
+            bytes=number("retention.bytes"),
+            segments=-1 if is_tiered(configs) else number("nebula.retention.segments"),  # it limits only local files
+            groups=effective_config(configs, "nebula.retention.groups") == "true",
+            group_bytes=number("nebula.retention.group.bytes"),
+            idle_ms=number("nebula.retention.group.idle.ms"),
+            consumed=consumed != "false",
+            segment_ms=min(ages_ms),
+            consumed_ms=consumed_ms,
+            delay_ms=number("nebula.retention.group.idle.ms"),
         )
+
+    @property
+    def has_limit(self) -> bool:
+        """Whether rule 2 applies."""
+        return self.delete and (self.ms >= 0 or self.bytes >= 0 or self.segments > 0)
 
     @property
     def asks_groups(self) -> bool:
         """Whether the groups' positions are needed: for the decision, or to count the jobs that it deletes."""
-        return self.delete and (self.consumed or max(self.ms, self.bytes, self.segments) >= 0)
+        return self.has_limit or (self.delete and self.consumed)
+
+    @property
+    def ages_ms(self) -> set[int]:
+        """The ages for which the rules need to know which records have arrived before them."""
+        ages = {self.consumed_ms} if self.consumed and self.consumed_ms else set()
+        delays = (0, self.delay_ms) if self.groups and self.delay_ms > 0 else (0,)
+        ages |= {self.ms + each for each in delays if self.ms >= 0}
+        ages |= {each for each in delays if each and (self.bytes >= 0 or self.segments > 0)}
+        return ages if self.delete else set()
+
+
+Arrived = Callable[[int], Offset]
+"""Takes an age in milliseconds, and returns the offset before which the records have been in the log for longer."""
+
+
+def all_arrived(_age_ms: int) -> Offset:
+    """The `Arrived` with which the timestamps decide alone."""
+    return INT64_MAX
 
 
 def new_start(
@@ -143,35 +174,42 @@ def new_start(
     now_ms: int,
     policy: RetentionConfig,
     needs: NeededOffsets,
-    arrived: Offset = INT64_MAX,
+    arrived: Arrived = all_arrived,
 ) -> Offset:
-    """The new log start: the first segment's base if nothing is deleted. The last segment is the active one.
-
-    :param arrived: the records before this offset have been in the log for longer than the age limit.
-    """
+    """The new log start: the first segment's base if nothing is deleted. The last segment is the active one."""
     segments = SegmentSummaries.of(segments)
-    count = min(segments.count_before(high_watermark), len(segments) - 1)  # rule 1
-    if not policy.delete or not count:
+    sealed = min(segments.count_before(high_watermark), len(segments) - 1)  # rule 1
+    if not policy.delete or not sealed:
         return segments[0].base
-    old = min(count, count_expired(segments, now_ms, policy, arrived))
-    due = min(count, max(_count_over_size(segments, policy), _count_over_limit(segments, policy)))
-    if not policy.by_default:
-        due = max(due, old)
-    if policy.groups:
-        due = _limit_by_groups(segments, due, policy.group_bytes, needs)
-    finished = needs.every if needs.known and needs.every is not None else -1
-    if policy.by_default:
-        max_bytes = policy.group_bytes if policy.is_group_bytes_set else -1
-        due = max(due, _limit_by_groups(segments, old, max_bytes, NeededOffsets(True, finished)))
-    if policy.consumed:
-        due = max(due, min(count, segments.count_before(finished)))
-    return segments[due].base
+
+    def count_older(age_ms: int) -> int:
+        count = min(sealed, count_expired(segments, now_ms, age_ms))
+        return count and min(count, segments.count_before(arrived(age_ms)))
+
+    def count_due(ago_ms: int) -> int:
+        """The segments that were due some time ago. Those that have arrived since do not count for the size."""
+        sizes = segments.sizes[: count_older(ago_ms)] if ago_ms else segments.sizes
+        by_age = count_older(policy.ms + ago_ms) if policy.ms >= 0 else 0
+        by_number = len(sizes) - policy.segments if policy.segments > 0 else 0
+        return min(sealed, max(by_age, by_number, _count_over_size(sizes, policy.bytes)))
+
+    count = count_due(0)
+    if policy.groups and count:
+        overdue = count_due(policy.delay_ms) if policy.delay_ms >= 0 else 0
+        count = max(overdue, _limit_by_groups(segments, count, policy.group_bytes, needs))
+    if policy.consumed and needs.known and needs.every is not None:
+        old_enough = count_older(policy.consumed_ms) if policy.consumed_ms else sealed
+        count = max(count, min(old_enough, segments.count_before(needs.every)))
+    return segments[count].base
 
 
-def count_expired(segments: SegmentSummaries, now_ms: int, policy: RetentionConfig, arrived: Offset = INT64_MAX) -> int:
-    """How many sealed segments are beyond the age limit. `arrived` is that of `new_start`."""
-    count = min(_count_too_old(segments, now_ms, policy.ms), len(segments) - 1) if policy.delete else 0
-    return min(count, segments.count_before(arrived)) if count else 0
+def count_expired(segments: SegmentSummaries, now_ms: int, age_ms: int) -> int:
+    """How many sealed segments have only timestamps beyond an age.
+    Compaction can leave one without records: it is deleted with the next old one behind it."""
+    count = segments.count_older(now_ms - age_ms)
+    while count and segments.times_ms[count - 1] < 0:
+        count -= 1
+    return min(count, len(segments) - 1)
 
 
 def count_arrived(count: int, arrival_ms: Callable[[int], int], before_ms: int) -> int:
@@ -208,27 +246,12 @@ def wants_roll(
     return expires and max(active.newest_ms, opened_ms) < now_ms - policy.ms
 
 
-def _count_too_old(segments: SegmentSummaries, now_ms: int, limit_ms: int) -> int:
-    """How many segments are too old.
-    Compaction can leave one without records: it is deleted with the next old one behind it."""
-    count = segments.count_older(now_ms - limit_ms) if limit_ms >= 0 else 0
-    while count and segments.times_ms[count - 1] < 0:
-        count -= 1
-    return count
-
-
-def _count_over_size(segments: SegmentSummaries, policy: RetentionConfig) -> int:
-    sizes = segments.sizes
+def _count_over_size(sizes: Sequence[int], max_bytes: int) -> int:
     count, total = 0, sum(sizes)
-    if policy.bytes >= 0:
-        while count < len(sizes) and total - sizes[count] >= policy.bytes:
-            total -= sizes[count]
-            count += 1
+    while max_bytes >= 0 and count < len(sizes) and total - sizes[count] >= max_bytes:
+        total -= sizes[count]
+        count += 1
     return count
-
-
-def _count_over_limit(segments: Sequence[SegmentSummary], policy: RetentionConfig) -> int:
-    return max(0, len(segments) - policy.segments) if policy.segments >= 1 else 0
 
 
 def _limit_by_groups(segments: SegmentSummaries, due: int, max_bytes: int, needs: NeededOffsets) -> int:
@@ -252,6 +275,11 @@ class CompactionConfig(NamedTuple):
     lag_ms: int
     tombstone_ms: int
     max_lag_ms: int = INT64_MAX
+    awaits_groups: bool = False
+    """Whether a tombstone also stays until every group of the topic has passed it."""
+    merge_ms: int = INT64_MAX
+    """Only the segments of one such period are merged. Otherwise old records would keep joining new ones, and never
+    reach the age limit."""
 
     @property
     def limited(self) -> bool:
@@ -261,6 +289,8 @@ class CompactionConfig(NamedTuple):
     @classmethod
     def of(cls, configs: Mapping[str, str]) -> CompactionConfig:
         """Read the effective values from a topic's configs."""
+        retention = RetentionConfig.of(configs)
+        has_age_limit = retention.delete and (retention.ms >= 0 or retention.consumed_ms > 0)
         is_held = bool(configs.get(UNRECONCILED)) and not configs.get("nebula.mirror")
         return cls(
             # A tiered topic may get the policy by a later default of the cluster. Its deleted keys would come back.
@@ -269,8 +299,10 @@ class CompactionConfig(NamedTuple):
             and not (is_held or is_being_promoted(configs)),
             float(effective_config(configs, "min.cleanable.dirty.ratio")),
             int(effective_config(configs, "min.compaction.lag.ms")),
-            int(effective_config(configs, "delete.retention.ms")),
+            tombstone_ms(configs),
             int(effective_config(configs, "max.compaction.lag.ms")),
+            retention.groups and int(effective_config(configs, TOMBSTONE_MS)) < 0,
+            retention.segment_ms if has_age_limit else INT64_MAX,
         )
 
 

@@ -3,33 +3,26 @@
 import math
 from collections.abc import Iterator, Mapping
 
+from nebula.cluster.cleaning import RetentionConfig
 from nebula.cluster.config_units import in_words
-from nebula.cluster.configs import DEFINITIONS, RETENTION_MS, effective_config
-from nebula.records.letters import is_letter_topic
+from nebula.cluster.configs import CONSUMED, DEFINITIONS, TOMBSTONE_MS, effective_config
 
 Configs = Mapping[str, str]
 GROUP_BYTES = "nebula.retention.group.bytes"
 
 
-def deletion_warning(
-    before: Configs, after: Configs, topic: str = "", keeps_unread: bool = True, expiring: str = "", keyless: str = ""
-) -> str | None:
+def deletion_warning(before: Configs, after: Configs, expiring: str = "", keyless: str = "") -> str | None:
     """Describe the records that the configs `after` delete and `before` keep; None if there are none.
-    Both have `RETENTION_MS` and `GROUP_BYTES` only if somebody has set them.
 
-    :param keeps_unread: whether the cluster's default retention keeps unread records. Kafka's does not.
     :param expiring: the records that a retention check would delete now, in words.
     :param keyless: the records without a key, in words.
     """
-    names, condition = lowered_limits(before, after), ""
-    if keeps_unread and _is_on(after, "nebula.retention.groups") and not {RETENTION_MS, GROUP_BYTES} & after.keys():
-        condition = " once every group of the topic has finished them"
-        names = [name for name in names if name != RETENTION_MS or not is_letter_topic(topic, after)]
-    sentences = [_describe(name, effective_config(after, name), condition) for name in names]
+    names = lowered_limits(before, after)
+    sentences = [_describe(name, effective_config(after, name)) for name in names]
     sentences += _other_deletions(before, after, keyless)
     if sentences and expiring:
         sentences.append(f"Right now, retention would delete {expiring}.")
-        sentences += [_when_expired_records_go(after)] if RETENTION_MS in names and not condition else []
+        sentences += [_when_expired_records_go(after)] if "retention.ms" in names else []
     outlook = "Deleted records cannot be recovered"
     if _is_on(before, "remote.storage.enable"):
         outlook += ", except from the bucket during its grace period, with `nebula backup restore --with-deleted`"
@@ -39,10 +32,8 @@ def deletion_warning(
 def lowered_limits(before: Configs, after: Configs) -> list[str]:
     """The limits that delete more records after a change, which may be a change of cleanup.policy."""
     names = [name for name, each in DEFINITIONS.items() if each.deletes and _limit(after, name) < _limit(before, name)]
-    if RETENTION_MS not in {*before, *names} and RETENTION_MS in after and _limit(after, RETENTION_MS) < math.inf:
-        names.insert(0, RETENTION_MS)  # whatever its value, it deletes unread records, which the default keeps
     # The warning for a topic that becomes compacted covers its tombstones.
-    return [name for name in names if name != "delete.retention.ms" or _limit(before, name) < math.inf]
+    return [name for name in names if name != TOMBSTONE_MS or not starts_compaction(before, after)]
 
 
 def _limit(configs: Configs, name: str) -> float:
@@ -52,10 +43,10 @@ def _limit(configs: Configs, name: str) -> float:
     return value if applies and value >= lowest else math.inf
 
 
-def _describe(name: str, value: str, condition: str) -> str:
+def _describe(name: str, value: str) -> str:
     match name:
         case "retention.ms":
-            return f"This deletes records older than {in_words(name, value) or f'{value} ms'}{condition}."
+            return f"This deletes records older than {in_words(name, value) or f'{value} ms'}."
         case "retention.bytes":
             size = in_words(name, value) or f"{value} bytes"
             return f"This deletes the oldest records of each partition that exceeds {size}."
@@ -69,7 +60,7 @@ def _describe(name: str, value: str, condition: str) -> str:
 
 
 def _when_expired_records_go(configs: Configs) -> str:
-    held = ", unless an active group holds it back" if _protected_bytes(configs) else ""
+    held = ", unless a group that still reads the topic delays that" if _protected_bytes(configs) else ""
     return f"A record is deleted once all records of its segment have been stored for that long{held}."
 
 
@@ -85,11 +76,18 @@ def tightens_retention(before: Configs, after: Configs) -> bool:
 
 def _holds_back_less(before: Configs, after: Configs) -> bool:
     old_idle, new_idle = (int(effective_config(each, "nebula.retention.group.idle.ms")) for each in (before, after))
-    return _protected_bytes(after) < _protected_bytes(before) or new_idle < old_idle
+    is_less = _protected_bytes(after) < _protected_bytes(before) or new_idle < old_idle
+    return is_less and RetentionConfig.of(after).has_limit
 
 
 def _starts_deleting_consumed(before: Configs, after: Configs) -> bool:
-    return _is_on(after, "nebula.retention.consumed") and not _is_on(before, "nebula.retention.consumed")
+    return consumed_age_ms(after) < consumed_age_ms(before)
+
+
+def consumed_age_ms(configs: Configs) -> float:
+    """The age at which the records that all groups have passed are deleted. Infinite if they stay."""
+    policy = RetentionConfig.of(configs)
+    return policy.consumed_ms if policy.delete and policy.consumed else math.inf
 
 
 def _other_deletions(before: Configs, after: Configs, keyless: str) -> Iterator[str]:
@@ -98,7 +96,9 @@ def _other_deletions(before: Configs, after: Configs, keyless: str) -> Iterator[
     if starts_compaction(before, after):
         yield f"It also deletes all records without a key{keyless and f': {keyless}'}."
     if _starts_deleting_consumed(before, after):
-        yield "This deletes records as soon as all consumer groups of the topic have consumed them."
+        age = effective_config(after, CONSUMED)
+        which = "records" if age in ("true", "0") else f"records older than {in_words(CONSUMED, age) or f'{age} ms'}"
+        yield f"This deletes {which} as soon as all groups of the topic have passed them."
     if _is_on(before, "remote.storage.enable") and not _is_on(after, "remote.storage.enable"):
         yield "This deletes the records that are only in the bucket."
 

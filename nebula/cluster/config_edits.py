@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from nebula.cluster.configs import (
     COMPACTION_LAGS,
+    CONSUMED,
     DEFINITIONS,
     INT32_MAX,
     RESTORING,
@@ -22,7 +23,7 @@ from nebula.cluster.configs import (
     validate_together,
 )
 from nebula.cluster.group_configs import SHARE_DEFAULTS
-from nebula.levels import Level
+from nebula.levels import ELEVENTH, Level
 from nebula.wire.queue_restrictions import NOW, PAUSED, PAUSED_UNTIL
 
 Edit = tuple[str, str, str | None]
@@ -86,6 +87,10 @@ BROKER: dict[str, Definition] = {
 """Configs that can be set for one broker, and for all brokers that have no value of their own."""
 CLUSTER: dict[str, Definition] = {
     **{each.broker: replace(each, name=each.broker) for each in DEFINITIONS.values() if each.broker},
+    **{
+        name: replace(DEFINITIONS[name], since=ELEVENTH, new_values="")
+        for name in (CONSUMED, "nebula.retention.segments")
+    },
     **CLUSTER_ALONE,
     **SHARE_DEFAULTS,
     **BROKER,

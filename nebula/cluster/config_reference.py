@@ -103,7 +103,7 @@ def _values(definition: Definition) -> str:
     if definition.type in ("string", "list"):
         return "any"
     upper_bound = " or more" if definition.high in (INT32_MAX, INT64_MAX) else f" to {definition.high}"
-    return f"{definition.low}{upper_bound}"
+    return ("`false`, `true`, " if definition.type == "boolean|long" else "") + f"{definition.low}{upper_bound}"
 
 
 def _words(words: Iterable[str]) -> str:

@@ -3,7 +3,7 @@
 import re
 from collections.abc import Mapping
 
-from nebula.cluster.configs import BadConfig
+from nebula.cluster.configs import CONSUMED, TOMBSTONE_MS, BadConfig
 from nebula.errors.words import format_count
 from nebula.model import TIME_UNITS_MS
 
@@ -29,7 +29,7 @@ def plain_number(name: str, value: str) -> str:
 
     :raises BadConfig: the value is no number, or has a unit that is unknown or may mean two things.
     """
-    if name.endswith(".ms"):
+    if name.endswith(".ms") or (name == CONSUMED and value.strip().lower() not in ("true", "false")):
         return str(_parse_with_unit(name, value, TIME_UNITS_MS, TIME_UNITS_HELP))
     return str(_parse_with_unit(name, value, SIZES, SIZE_UNITS_HELP)) if name.endswith(".bytes") else value
 
@@ -64,10 +64,12 @@ def _parse_with_unit(name: str, value: str, units: Mapping[str, int], units_help
 
 def in_words(name: str, value: str | None) -> str:
     """Express a round number of milliseconds or bytes in a larger unit; otherwise return an empty string."""
+    if (name, value) == (TOMBSTONE_MS, "-1"):
+        return "a day, and until all groups have passed"
     if value == NO_LIMIT or (value == "-1" and name.endswith((".ms", ".bytes"))):
         return "no limit"
     number = int(value) if value and value.isdecimal() else 0
-    for unit, size in WORDS.get(name[name.rfind(".") :], {}).items():
+    for unit, size in WORDS.get(".ms" if name == CONSUMED else name[name.rfind(".") :], {}).items():
         if number and not number % size:
             return f"{number // size:,} {unit}" if unit.endswith("B") else format_count(number // size, unit)
     return ""

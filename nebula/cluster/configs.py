@@ -8,12 +8,13 @@ Each is stored in its plain form, the one that the docs use, so stored values ca
 
 import difflib
 import re
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from typing import Any, Protocol
 
 from nebula.levels import OLDEST, Level
 from nebula.model import NebulaError
+from nebula.old_formats.configs import current_defaults
 
 INT32_MAX, INT64_MAX = 2**31 - 1, 2**63 - 1
 MAX_BATCH = 64 << 20
@@ -35,7 +36,7 @@ class BadConfig(NebulaError):
 class Definition:
     name: str
     type: str
-    """Kafka's name of the type: boolean, string, int, long, double or list."""
+    """Kafka's name of the type: boolean, string, int, long, double or list. `boolean|long` is either."""
     default: str
     """The default as text, as DescribeConfigs shows it."""
     doc: str
@@ -46,6 +47,8 @@ class Definition:
     """Returns whether a value outside `choices` is valid. It may raise a ValueError with the reason."""
     since: Level = OLDEST
     """The level of the release that adds it. Older nodes could not apply a command that names it."""
+    new_values: str = ""
+    """If set, the config is older than `since`, which applies only to the values that match this pattern."""
     fast_path: bool = False
     """Whether a topic may take the fast path if this config does not have its default. That path does not call
     `Admission`, so allow it only if it implements the config, or writes do not need it."""
@@ -66,6 +69,10 @@ class Definition:
             return _PARSERS[self.type](self, text.strip())
         except ValueError as bad:
             raise BadConfig(f"Invalid value {text!r} for configuration {self.name}: {bad}") from bad
+
+    def level_for(self, text: str | None) -> Level:
+        """The level from which all nodes accept a value. None stands for a deletion."""
+        return self.since if not self.new_values or re.fullmatch(self.new_values, (text or "").strip()) else OLDEST
 
     def plain(self, text: str) -> str:
         """`text` in the one form in which this config's value is stored.
@@ -106,6 +113,12 @@ def _boolean(definition: Definition, text: str) -> bool:
     return _check_choice(definition, text.lower()) == "true"
 
 
+def _boolean_or_whole(definition: Definition, text: str) -> bool | int:
+    if text.lower() in ("true", "false"):
+        return text.lower() == "true"
+    return int(_check_bounds(definition, _number(int, text, "true, false or a whole number of milliseconds")))
+
+
 def _check_choice(definition: Definition, text: str) -> str:
     if definition.check is not None and text not in definition.choices and definition.check(text):
         return text
@@ -125,6 +138,7 @@ def _several(definition: Definition, text: str) -> str:
 
 _PARSERS: dict[str, Callable[[Definition, str], ConfigValue]] = {
     "boolean": _boolean,
+    "boolean|long": _boolean_or_whole,
     "string": _check_choice,
     "list": _several,
     "int": _whole,
@@ -138,27 +152,25 @@ _TABLE = f"""
 segment.bytes int default=8388608 low=1024 fast_path=true broker=log.segment.bytes
   Size at which the log rolls to a new segment file. Retention deletes whole segments. If this size is 1 MiB or more, the first segment that a partition ever writes rolls at 6 to 100 % of it, so that partitions do not all roll at once.
 segment.ms long default=604800000 low=1 fast_path=true broker=log.roll.ms
-  Age at which the log rolls to a new segment file, even if the current one is not full.
-retention.ms long default=604800000 low=-1 fast_path=true broker=log.retention.ms copied=true deletes=delete
-  How long records are retained, from the later of their timestamp and their arrival; -1 means forever. Unless this is set, for the topic or
-  the cluster, only records that every group of the topic has finished are deleted. If it is set, only active groups keep records longer.
+  Age at which the log rolls to a new segment file, even if the current one is not full. A shorter retention.ms has the same effect.
+retention.ms long default=-1 low=-1 fast_path=true broker=log.retention.ms copied=true deletes=delete
+  How long records are retained, from the later of their timestamp and their arrival; -1 means forever.
 retention.bytes long default=-1 low=-1 fast_path=true broker=log.retention.bytes copied=true deletes=delete
   Size above which a partition's oldest segments are deleted; -1 means no limit. Only whole segments are deleted, and only at each retention check, so a partition can be larger.
-nebula.retention.segments long default=-1 low=-1 fast_path=true deletes=delete
+nebula.retention.segments long default=-1 low=-1 fast_path=true broker=nebula.retention.segments copied=true deletes=delete
   Maximum number of segment files per partition, including the active one; -1 or 0 means no limit.
 nebula.retention.groups boolean default=true fast_path=true
-  Whether to retain records that an active consumer group has not consumed, regardless of their age. This applies to each partition in which
-  the group has committed an offset and, once its members have left, to the topic's other partitions too. With false, the default of
-  retention.ms deletes unread records as well.
+  Whether a group that still reads the topic delays the deletion of the records that it has not passed. That applies to records beyond a
+  limit, and to tombstones unless delete.retention.ms is set.
 nebula.retention.group.bytes long default=1073741824 low=-1 fast_path=true
-  Maximum number of bytes per partition that are retained only because a group has not consumed them; -1 means no limit. The oldest are
-  deleted first. The default applies only to retention limits that somebody has set.
+  Maximum number of bytes per partition that groups keep beyond a limit; -1 means no maximum. The oldest are deleted first.
 nebula.retention.group.idle.ms long default=604800000 fast_path=true
-  How long after its last commit a consumer group without members still counts as active. A share group always does. This applies
-  only to retention limits that somebody has set.
-nebula.retention.consumed boolean default=false fast_path=true
-  Whether to delete records once every group that commits offsets for the topic has consumed them, without waiting for retention.ms or
-  retention.bytes.
+  Maximum time for which groups keep a record beyond a limit. A consumer group without members also counts as reading a topic for this long
+  after its last commit there.
+nebula.retention.consumed boolean|long default=false fast_path=true broker=nebula.retention.consumed copied=true
+    since=11 new_values=[^tTfF].*
+  Whether to delete the records that all groups of the topic have passed. A topic without a group keeps its records. A number means true,
+  and is the minimum age of the deleted records in milliseconds.
 nebula.deletion.protection boolean default=false fast_path=true
   If true, nobody can delete the topic or its schedule topic, not even a super user. Its records can still expire or be trimmed.
 max.message.bytes int default=1048588 high={MAX_BATCH} fast_path=true broker=message.max.bytes copied=true
@@ -179,8 +191,10 @@ compression.type string default=producer choices=producer,uncompressed,gzip,snap
 cleanup.policy list default=delete choices=compact,delete fast_path=true broker=log.cleanup.policy copied=true
   `delete` deletes old records. `compact` keeps the latest record of each key, so every record needs a key. Both can be combined; with
   neither, records are kept forever.
-delete.retention.ms long default=86400000 fast_path=true broker=log.cleaner.delete.retention.ms copied=true deletes=compact
-  How long compaction keeps a tombstone (a record without a value, which deletes its key) after its first pass.
+delete.retention.ms long default=-1 low=-1 fast_path=true broker=log.cleaner.delete.retention.ms copied=true deletes=compact
+    since=11 new_values=-.*
+  How long compaction keeps a tombstone (a record without a value, which deletes its key) after its first pass. With -1, that is one day, and
+  until all groups of the topic have passed the tombstone.
 min.cleanable.dirty.ratio double default=0.5 high=1 fast_path=true broker=log.cleaner.min.cleanable.ratio
   The fraction of a log that must be uncompacted before the log is compacted again.
 min.compaction.lag.ms long default=0 fast_path=true broker=log.cleaner.min.compaction.lag.ms copied=true deletes=compact
@@ -246,8 +260,9 @@ confluent.value.schema.validation boolean default=false choices=true,false
   Whether each non-null value must refer to a schema of the subject TOPIC-value in the registry.
 """  # noqa: E501
 UNRECONCILED, MAX_PENDING = "nebula.schedules.unreconciled", "nebula.schedules.max.pending"
-RETENTION_MS = "retention.ms"
-"""The only config whose default does not act like the same value that somebody has set."""
+CONSUMED, TOMBSTONE_MS = "nebula.retention.consumed", "delete.retention.ms"
+MIN_TOMBSTONE_MS = 86_400_000
+"""How long a tombstone stays at least, unless `TOMBSTONE_MS` is set."""
 DELETION_PROTECTION = "nebula.deletion.protection"
 COMPACTION_LAGS = "min.compaction.lag.ms", "max.compaction.lag.ms"
 ORDINARY, RESTORING = "nebula.schedules.ordinary", "nebula.restoring"
@@ -289,7 +304,7 @@ segment.jitter.ms long default=0 fast_path=true broker=log.roll.jitter.ms
 
 _FIELD_PARSERS: dict[str, Callable[[str], object]] = {
     **dict.fromkeys(("low", "high", "since"), int),
-    **dict.fromkeys(("broker", "deletes"), str),
+    **dict.fromkeys(("broker", "deletes", "new_values"), str),
     **dict.fromkeys(("copied", "fast_path"), "true".__eq__),
 }
 
@@ -341,16 +356,16 @@ def validate_configs(configs: Mapping[str, str | None]) -> dict[str, str]:
     return plain
 
 
-def check_level(configs: Iterable[str], level: Level) -> None:
+def check_level(configs: Mapping[str, str], level: Level) -> None:
     """Check that every node of a cluster knows these configs.
 
     :raises BadConfig: one is newer than the cluster's finalized level.
     """
-    for name in configs:
+    for name, text in configs.items():
         definition = DEFINITIONS.get(name)
-        if definition is not None and definition.since > max(OLDEST, level):
+        if definition is not None and definition.level_for(text) > max(OLDEST, level):
             raise BadConfig(
-                f"NEB-1111 The cluster's level is too low for the config {name}. "
+                f"NEB-1111 The cluster's level is too low for the config {name}={text}. "
                 "Upgrade all nodes, then run `nebula upgrade`."
             )
 
@@ -406,15 +421,16 @@ BUILT_IN_SOURCE = 5
 
 
 def described_values(described: Mapping[str, DescribedConfig]) -> dict[str, str]:
-    """The values of a topic that Nebula or Kafka has described, without `RETENTION_MS` if nobody has set it.
-
-    Kafka reports a retention from log.retention.hours as built in, so the value is compared too.
-    """
+    """The values in force for a topic that Nebula or Kafka has described."""
     values = {name: each.value for name, each in described.items() if each.value is not None}
-    is_default = values.get(RETENTION_MS) == DEFINITIONS[RETENTION_MS].default
-    if is_default and described[RETENTION_MS].source == BUILT_IN_SOURCE:
-        del values[RETENTION_MS]
-    return values
+    built_in = {name for name, each in described.items() if each.source == BUILT_IN_SOURCE}
+    return values | current_defaults(values, built_in)
+
+
+def tombstone_ms(configs: Mapping[str, str]) -> int:
+    """The time for which compaction keeps a topic's tombstones at least."""
+    value = int(effective_config(configs, TOMBSTONE_MS))
+    return value if value >= 0 else MIN_TOMBSTONE_MS
 
 
 def allows_fast_path(configs: Mapping[str, str]) -> bool:

@@ -20,7 +20,7 @@ from itertools import groupby, zip_longest
 from typing import Literal, NamedTuple
 
 from nebula.cluster.config_edits import INHERITED
-from nebula.cluster.configs import FENCED, FENCED_BY, RESTORING, RETENTION_MS, effective_config
+from nebula.cluster.configs import FENCED, FENCED_BY, RESTORING, effective_config
 from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.shares.records import spans_before
 from nebula.cluster.shares.spans import StoredSpan
@@ -46,16 +46,9 @@ def config_differences(source: Mapping[str, str], copy: Mapping[str, str | None]
 
 
 def inherited_differences(source: Mapping[str, str], copy: Mapping[str, str]) -> dict[str, str]:
-    """The source's values of `INHERITED` that are not in force for a topic with the configs or defaults `copy`.
-
-    A retention that nobody has set keeps unread records. No value expresses that, so a copy that would inherit a limit
-    gets none.
-    """
+    """The source's values of `INHERITED` that are not in force for a topic with the configs or defaults `copy`."""
     inherited = {name: value for name, value in source.items() if name in INHERITED}
-    if RETENTION_MS in copy:
-        inherited.setdefault(RETENTION_MS, "-1")
-    in_force = {name: copy.get(name) if name == RETENTION_MS else effective_config(copy, name) for name in inherited}
-    return config_differences(inherited, in_force)
+    return config_differences(inherited, {name: effective_config(copy, name) for name in inherited})
 
 
 def without_closing_configs(configs: Mapping[str, str]) -> dict[str, str]:

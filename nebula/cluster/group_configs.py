@@ -169,16 +169,17 @@ LETTERS_TO = Definition(
     choices=("",),
     check=_takes_letters,
     doc="The dead-letter topic for records that the share group rejects or cannot deliver. Unless this is set, it is "
-    "`dlq.GROUP`. With the empty name, the group has no dead letters. "
+    "`dlq.GROUP`, or `dlq.GROUP.letters` if a user's topic has that name. "
+    "With the empty name, the group has no dead letters. "
     f"Its name must begin with `dlq.`, and its config `{LETTERS_ALLOWED}` must be `true`.",
 )
 LETTERS_COPY = Definition(
     name="errors.deadletterqueue.copy.record.enable",
     type="boolean",
-    default="true",
+    default="",
     choices=("true", "false"),
     doc="Whether a dead letter includes the record's key, value and headers, in addition to its original position. "
-    "Unless this is set, only users who may read the record's topic may read the dead-letter topic.",
+    "While this is empty, it does, and only users who may read the record's topic may read the dead-letter topic.",
 )
 RESTRICTIONS = (
     Definition(

@@ -4,7 +4,7 @@ A node that does not know a command stops. One that knows fewer configs refuses 
 their states then differ. So a command's level is checked before it is proposed.
 """
 
-from collections.abc import Iterable
+from collections.abc import Mapping
 from typing import assert_never
 
 from nebula.cluster.access.auth_modes import SetAuthMode
@@ -53,13 +53,13 @@ def needed_level(command: Command) -> Level:
     if isinstance(command, CreateTopic | SetConfigs):
         return level_of_configs("topic", command.configs)
     if isinstance(command, EditConfigs):
-        return level_of_configs(command.scope, (name for name, _operation, _value in command.edits))
+        return level_of_configs(command.scope, {name: value for name, _operation, value in command.edits})
     if isinstance(command, AnyLevelCommand):
         return OLDEST
     assert_never(command)  # a default level would let a new command stop the nodes of earlier releases
 
 
-def level_of_configs(scope: str, names: Iterable[str]) -> Level:
+def level_of_configs(scope: str, configs: Mapping[str, str | None]) -> Level:
     """The lowest level at which all nodes know these configs. `scope` is that of `EditConfigs`."""
     known = SCOPES.get(scope, {})
-    return max([OLDEST, *(known[name].since for name in names if name in known)])
+    return max([OLDEST, *(known[name].level_for(text) for name, text in configs.items() if name in known)])

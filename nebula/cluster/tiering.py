@@ -55,7 +55,6 @@ def local_retention(configs: Mapping[str, str]) -> RetentionConfig | None:
         segments=int(effective_config(configs, "nebula.retention.segments")),
         groups=False,
         consumed=False,
-        by_default=False,
     )
 
 

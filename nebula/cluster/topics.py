@@ -6,13 +6,13 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import Any
 
-from nebula.cluster.configs import DELETION_PROTECTION, restored
+from nebula.cluster.configs import CONSUMED, DELETION_PROTECTION, restored
 from nebula.cluster.json_forms import from_json
 from nebula.levels import Level
 from nebula.model import MAX_TOPIC_NAME, RESERVED_TOPIC_NAMES, TOPIC_NAME, GroupID, NebulaError, NodeName, Term, Voter
 from nebula.old_formats import replay
-from nebula.records.letters import LETTER_SOURCES
-from nebula.records.retries import RetryOwner, retry_topic
+from nebula.records.letters import LETTER_SOURCES, LETTERS_ALLOWED, is_letter_topic
+from nebula.records.retries import RETRY_POLICY, RetryOwner, retry_topic
 from nebula.records.schedules import schedule_topic, target_of
 
 INTERNAL = frozenset(("__consumer_offsets", "__transaction_state", "__share_group_state"))
@@ -101,8 +101,7 @@ class Topic:
     topic_id: str
     partitions: tuple[PartitionPlacement, ...]
     configs: Mapping[str, str]
-    """The configs in force, without built-in defaults: the topic's own,
-    and the cluster's defaults where it has none."""
+    """The configs in force, without built-in defaults: the topic's own, its `preset_configs`, and the cluster's."""
     own: Mapping[str, str] = field(default_factory=dict)
     """The configs that were set for this topic."""
     holds_schedules: bool = False
@@ -137,6 +136,16 @@ class Topic:
         return self.copies_offsets or self.own.get("nebula.mirror.fenced") == "true"
 
 
+def preset_configs(name: str, own: Mapping[str, str]) -> Mapping[str, str]:
+    """The defaults of a topic that holds retries or dead letters. They take precedence over those of the cluster."""
+    if RetryOwner.of(name, own) is not None:
+        return RETRY_POLICY
+    if not is_letter_topic(name, own) and LETTER_SOURCES not in own:
+        return {}
+    # A reader or a resend passes letters without settling them. A topic that lists their sources has taken letters.
+    return {CONSUMED: "false"} | ({LETTERS_ALLOWED: "true"} if LETTER_SOURCES in own else {})
+
+
 _VERSIONS = count(1)
 """A counter shared by all managers, because a snapshot replaces one manager with another."""
 
@@ -160,6 +169,8 @@ class TopicManager:
         self.version = next(_VERSIONS)
         """A number that changes whenever a topic is created, is deleted, gains partitions, or changes its `retries` or
         its `LETTER_SOURCES`."""
+        self.config_changes = 0
+        """The number of changes to the configs of existing topics, or to their defaults."""
         for topic in topics:
             self.add(topic)
 
@@ -181,12 +192,16 @@ class TopicManager:
 
     def _put(self, topic: Topic, partitions: tuple[PartitionPlacement, ...], own: Mapping[str, str]) -> None:
         """Replace `topic` by one with the same groups."""
-        configs, owner = {**self.defaults, **own}, RetryOwner.of(topic.name, own)
+        configs, owner = self.in_force(topic.name, own), RetryOwner.of(topic.name, own)
         if owner != topic.retries or own.get(LETTER_SOURCES) != topic.own.get(LETTER_SOURCES):
             self.version = next(_VERSIONS)
         self.topics[topic.name] = self.by_id[topic.topic_id] = Topic(
             topic.name, topic.topic_id, partitions, configs, own, self._holds_schedules(topic, partitions, own), owner
         )
+
+    def in_force(self, name: str, own: Mapping[str, str]) -> dict[str, str]:
+        """`Topic.configs` for a topic with these configs of its own."""
+        return {**self.defaults, **preset_configs(name, own), **own}
 
     def _holds_schedules(self, topic: Topic, partitions: Sized, own: Mapping[str, str]) -> bool:
         if not target_of(topic.name):
@@ -252,10 +267,12 @@ class TopicManager:
 
     def set_configs(self, name: str, configs: Mapping[str, str]) -> None:
         """Replace the configs of the topic `name`, which exists."""
+        self.config_changes += 1
         self._put(self.topics[name], self.topics[name].partitions, dict(configs))
 
     def set_defaults(self, defaults: Mapping[str, str]) -> None:
         before, self.defaults = self.defaults, dict(defaults)
+        self.config_changes += self.defaults != before
         for topic in list(self.topics.values()) if self.defaults != before else ():
             self._put(topic, topic.partitions, topic.own)
 

@@ -149,8 +149,8 @@ NEB-1305 NotALog
   what: The directory contains no readable partition.
   do: Specify a node's --data-dir, or one of the directories in its `partitions` subdirectory.
 NEB-1306 DiskFull again
-  what: The disk of the partition's leader is full, or no quorum of its replicas has disk space. Produce requests are rejected; reads and elections continue.
-  do: Enlarge the full disks, or remove unrelated files; writes then resume. A shorter retention also helps, but deletes records.
+  what: The disk of the partition's leader is full, or no quorum of its replicas has disk space. Produce requests are rejected; consumers, workers, elections and administration continue.
+  do: Enlarge the full disks, or remove unrelated files; writes then resume. `nebula doctor` names the largest topics, and commands that delete their old records.
 NEB-1307 CachedRecordsLost
   what: A power failure lost records of a topic with write.caching=true, because a quorum had them only in memory.
   do: The records cannot be recovered; publish them again if you can. Set write.caching=false on topics that must not lose records.

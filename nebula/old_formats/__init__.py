@@ -1,4 +1,4 @@
-"""The stored formats of releases before 0.8.0, and their conversion to today's. No other package knows them.
+"""The stored formats of earlier releases, and their conversion to today's. No other package knows them.
 
 A function here takes what was read from a file or an object, in any format, and returns today's. Nothing here writes or
 imports a reader: the code that owns a format calls in, and then sees only the current one.
@@ -8,6 +8,7 @@ imports a reader: the code that owns a format calls in, and then sees only the c
     replay.py       the rules by which the controller's old commands are replayed
     logs.py         the files of a partition's log
     backups.py      the catalogs of backups
+    configs.py      the described defaults of topics
 
 A cluster whose level is below `nebula.levels.OLDEST` is migrated when its nodes start. Each step can be repeated, so a
 crash at any moment loses nothing:

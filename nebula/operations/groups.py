@@ -3,7 +3,10 @@
 from typing import TYPE_CHECKING
 
 from nebula.errors.client import ClientError
+from nebula.operations import report_paths
+from nebula.operations.errors import OperationFailed
 from nebula.operations.nodes import ELECTION_S
+from nebula.operations.reports import fetch_report
 
 if TYPE_CHECKING:
     from nebula.client import GroupRow, NebulaClient
@@ -26,3 +29,13 @@ def list_groups(client: NebulaClient) -> tuple[list[GroupRow], str | None]:
         if not is_transient(error):
             raise
         return client.groups(), error.text or error.what
+
+
+def idle_groups(client: NebulaClient, idle_ms: int, topic: str | None) -> list[str]:
+    """The groups that have had neither a member nor a commit for so long. With `topic`, those with an offset in it.
+
+    :raises OperationFailed: the brokers are not Nebula's.
+    """
+    if (names := fetch_report(client, report_paths.IDLE_GROUPS + str(idle_ms), timeout=None)) is None:
+        raise OperationFailed("only Nebula knows for how long a group has been idle. Name the groups instead")
+    return [name for name in names if topic is None or any(tp[0] == topic for tp in client.group_offsets(name))]

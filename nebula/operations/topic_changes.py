@@ -3,17 +3,29 @@
 from collections.abc import Mapping
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, cast
 
-from nebula.cluster.config_deletions import GROUP_BYTES, Configs, lowered_limits
+from nebula.cluster.config_deletions import Configs
 from nebula.cluster.config_edits import topic_defaults
-from nebula.cluster.configs import BUILT_IN_SOURCE, DEFINITIONS, RETENTION_MS, described_values, effective_config
+from nebula.cluster.configs import (
+    CONSUMED,
+    DEFINITIONS,
+    described_values,
+    effective_config,
+    restored,
+)
+from nebula.cluster.retention_words import describe_retention
+from nebula.cluster.topics import preset_configs
 from nebula.errors.client import ClientError, NotAuthorised
 from nebula.operations.core_calls import run_with_core
 
 if TYPE_CHECKING:
+    from nebula.broker.admin.responses.topics import RetentionStatus
     from nebula.client import Config, NebulaClient
 
+STATUS_TIMEOUT_S = 4.0
+CLUSTER_SOURCE = 3
+"""The config source `DYNAMIC_DEFAULT_BROKER_CONFIG` of DescribeConfigs."""
 SAMPLED_RECORDS, SAMPLE_TIMEOUT_S = 100, 10.0
 """The newest records of each partition that are examined for keys, and how long each may take."""
 
@@ -38,32 +50,40 @@ def plan_config_change(
     if changes:
         run_with_core(client, lambda core, deadline: core.admin.alter_configs(topic, changes, deadline, dry=True))
     before = described_values(described)
-    if GROUP_BYTES in before and described[GROUP_BYTES].source == BUILT_IN_SOURCE:
-        del before[GROUP_BYTES]
     reset = {key for key, value in changes.items() if value is None and key in before and not described[key].default}
     after = {key: value for key, value in before.items() if key not in reset}
-    after |= {key: value for key, value in changes.items() if value is not None}
+    after |= restored({key: value for key, value in changes.items() if value is not None})
     if known := sorted(reset.intersection(DEFINITIONS)):
         try:
             defaults = topic_defaults(ClusterAccess(client).defaults())
         except NotAuthorised:
-            if any(DEFINITIONS[key].deletes or key == "cleanup.policy" for key in known):
+            if any(DEFINITIONS[key].deletes or key in ("cleanup.policy", CONSUMED) for key in known):
                 return ConfigChange(before, after, "The cluster's default may delete records. You may not describe it.")
         else:
+            defaults |= preset_configs(topic, {key: value for key, value in after.items() if value})
             after |= {key: defaults[key] for key in known if key in defaults}
-    gets_default_age = RETENTION_MS not in after and RETENTION_MS in lowered_limits(before, after)
-    warn = partial(warn_of_config_change, topic, before, after, keeps_unread=gets_default_age and _keeps_unread(client))
-    warning, _deleted = run_with_core(client, warn)
+    warning, _deleted = run_with_core(client, partial(warn_of_config_change, topic, before, after))
     return ConfigChange(before, after, warning)
 
 
-def _keeps_unread(client: NebulaClient) -> bool:
-    """Whether the cluster's default retention is known to keep unread records."""
-    from nebula.backup.cluster_access import ClusterAccess
-
+def retention_status(client: NebulaClient, topic: str) -> RetentionStatus | None:
+    """What will happen to a topic's records. None if the brokers do not say, or the user may not know."""
     with suppress(ClientError):
-        return ClusterAccess(client).level() > 0
-    return False
+        status = run_with_core(
+            client,
+            lambda core, deadline: core.admin.report(
+                f"lifetime/{topic}", min(deadline, core.loop.now + STATUS_TIMEOUT_S), topic=topic
+            ),
+        )
+        if isinstance(status, dict) and "error" not in status:
+            return cast("RetentionStatus", status)
+    return None
+
+
+def retention_rule(topic: str, described: Mapping[str, Config]) -> str:
+    """The sentence that says which records a topic with these configs deletes."""
+    from_cluster = {name for name, each in described.items() if each.source == CLUSTER_SOURCE}
+    return describe_retention(topic, described_values(described), from_cluster)
 
 
 def has_records(client: NebulaClient, topic: str) -> bool:

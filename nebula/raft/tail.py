@@ -6,7 +6,7 @@ from nebula.model import GroupMembers, InvalidBatch, InvariantBroken, Offset, Po
 from nebula.raft.runs import entries_of
 from nebula.records.batch import read_header
 from nebula.records.compaction import filler_from, is_filler
-from nebula.records.entries import Entry, Run, StartRecord
+from nebula.records.entries import DATA, Entry, Run, StartRecord
 
 
 class LogView(Protocol):
@@ -136,6 +136,11 @@ class Tail:
         """The log starts over at `position`."""
         self.entries, self._terms, self.pending_bytes = [], [], 0
         self._base, self._cut = position, False
+
+    @property
+    def has_pending_records(self) -> bool:
+        """Whether more than markers and memberships is pending."""
+        return any(each.kind == DATA for each in self.entries)
 
     def take(self, write: bool = True) -> tuple[Position | None, list[Entry]]:
         """Where the drain must cut the log, and which entries it must write. From here on both count as done.

@@ -8,10 +8,7 @@ from itertools import product
 from shlex import quote
 from typing import NamedTuple
 
-from nebula.model import Buffer, InvalidBatch
-from nebula.records.batch import CODEC_MASK, HEADER_SIZE, read_header
-from nebula.records.compression import decompress
-from nebula.records.record import MAX_RECORDS_BYTES, HeaderPair, read_records
+from nebula.records.record import MAX_RECORDS_BYTES, HeaderPair
 
 CLIENT_PREFIX = "dead."
 """The prefix of the headers that the Python client's `dead_letters` adds."""
@@ -29,8 +26,8 @@ LETTER_PREFIX, LETTER_SUFFIX = "dlq.", "-dead"
 """The beginning of the name of a share group's dead letter topic, and the end of the Python client's default."""
 LETTERS_ALLOWED = "errors.deadletterqueue.group.enable"
 """The config of a topic that takes dead letters."""
-LETTER_TOPIC_CONFIGS = {"retention.ms": "-1", LETTERS_ALLOWED: "true", **COPY_TOPIC_CONFIGS}
-"""The configs of every dead letter topic that Nebula creates."""
+LETTER_TOPIC_CONFIGS = {"cleanup.policy": "delete", LETTERS_ALLOWED: "true", **COPY_TOPIC_CONFIGS}
+"""The configs of every dead letter topic that Nebula creates. It inherits the retention limits of its cluster."""
 LETTER_SOURCES = "nebula.letters.topics"
 """The config in which a dead letter topic lists the topics that its readers must be allowed to read too."""
 
@@ -38,6 +35,11 @@ LETTER_SOURCES = "nebula.letters.topics"
 def letter_topic(group: str) -> str:
     """The name of a share group's dead letter topic, unless its configs name another."""
     return LETTER_PREFIX + topic_name_part(group, 245)
+
+
+def spare_letter_topic(group: str) -> str:
+    """The name that replaces `letter_topic` if a topic of a user has that name."""
+    return f"{LETTER_PREFIX}{topic_name_part(group, 237)}.letters"
 
 
 def letter_sources(configs: Mapping[str, str]) -> list[str]:
@@ -83,18 +85,6 @@ _PREFIXES = {f"{prefix}topic": prefix for prefix in (CLIENT_PREFIX, BROKER_PREFI
 def _last_origin(headers: Sequence[HeaderPair]) -> int | None:
     """The position of the first header that the last failure has added."""
     return max((index for index, (name, _value) in enumerate(headers) if name in _PREFIXES), default=None)
-
-
-def has_letters(batch: Buffer, max_bytes: int) -> bool:
-    """Whether a batch has dead letters. False if it is unreadable, or larger than `max_bytes` when decompressed."""
-    try:
-        codec, data = read_header(batch).attributes & CODEC_MASK, bytes(batch[HEADER_SIZE:])
-        data = decompress(codec, data, max_bytes) if codec else data
-        if not any(name.encode() in data for name in _PREFIXES):  # much faster than decoding
-            return False
-        return any(_last_origin(each.headers) is not None for each in read_records(batch))
-    except InvalidBatch:
-        return False
 
 
 class LetterFailure(NamedTuple):

@@ -39,7 +39,15 @@ RESERVED, ESCAPED = (PREFIX, "nebula."), "retry.header."
 GROUP_CONFIG, TOPICS_CONFIG = "nebula.retries.group", "nebula.retries.topics"
 STARTS_CONFIG = "nebula.retries.start.offsets"
 RETRY_TOPIC_CONFIGS = {"nebula.retention.consumed": "true", **COPY_TOPIC_CONFIGS}
-"""The configs of a new retry topic. Each attempt stores the whole job again, so finished ones are deleted at once."""
+"""The configs of a new retry topic."""
+RETRY_POLICY = {
+    "cleanup.policy": "delete",
+    "retention.ms": "-1",
+    "retention.bytes": "-1",
+    "nebula.retention.segments": "-1",
+    "nebula.retention.consumed": "true",
+}
+"""The defaults of every retry topic. Each attempt stores the whole job again, so finished ones are deleted at once."""
 
 
 def retry_topic(group: str) -> str:

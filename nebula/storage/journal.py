@@ -189,13 +189,16 @@ class NodeJournal:
         timers: Timers | None,
         logs: JournaledLogs,
         after_syncs: Callable[[ErrorCallback], None],
+        is_disk_full: Callable[[], bool] = lambda: False,
     ) -> None:
         """
         :param number: of the first frame, as `replay_journal` returns it.
         :param timers: pace the checkpoints. Without them each syncs all its segments at once.
         :param after_syncs: calls back when all sync rounds that were requested so far are over.
+        :param is_disk_full: while it returns True, the journal does not grow into the space that is left.
         """
         self._disk = disk
+        self._is_disk_full = is_disk_full
         self._layout = layout
         self._settings = settings
         self._jobs = LogJobs(background)
@@ -539,7 +542,7 @@ class NodeJournal:
     def _grow(self) -> None:
         """Take the next step toward the wanted size in the background. The first one opens the journal."""
         is_due = self.ring.size < self._wanted_bytes or self._recorded_end < self.ring.end
-        if self._growing or self._stopped or not is_due:
+        if self._growing or self._stopped or not is_due or self._is_disk_full():
             return
         self._growing = True
         header = JournalHeader(self._salt, self._number) if self._file is None else None

@@ -8,7 +8,7 @@
         marks                                       how far each log is known to be synced; see `durability.py`
         journal                                     recent writes of all logs; see `journal.py`
         journal.size                                how long the journal is, while it is in use
-        ballast                                     a few MiB that are given up when the disk is full
+        ballast                                     up to 64 MiB that are given up when the disk is full
         events, events.old                          the node's event log; may be deleted
         w2/, w3/                                    the data directories of the machine's other worker nodes, if any
         partitions/

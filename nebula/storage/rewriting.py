@@ -54,18 +54,23 @@ class CompactionPlan:
     start: Position
     """The log's start. What lies before it in the first segment does not belong to the log."""
     settled: Offset
-    """Every replica is known to have compacted everything before this offset, so tombstones there may be removed."""
+    """The tombstones before this offset may be removed: every replica has compacted them, and no group needs them."""
     needed: frozenset[Offset]
     """Base offsets of the batches that the producers' state refers to. Their headers are kept."""
     now_ms: int
     delete_after_ms: int
     segment_bytes: int
+    merge_ms: int = 1 << 63
+    """Segments are merged only if their files' times are in the same period of this length."""
     map_bytes: int = MAP_BYTES
     ended: EndedTransactions = field(default_factory=EndedTransactions)
 
     def open(self, segment: Segment) -> File:
         """Open a segment's file with a new descriptor, which only this pass uses."""
         return self.files.disk.open(self.files.segment(segment.base))
+
+    def modified_ms(self, segment: Segment) -> int:
+        return self.files.disk.modified_ms(self.files.segment(segment.base))
 
 
 class ReplacedOffsets:
@@ -161,9 +166,11 @@ def rewrite(plan: CompactionPlan, keys: KeyMap, segments: Sequence[Segment]) -> 
     try:
         file.truncate(0)
         writer = SegmentWriter(file, segments[0].base)
-        count, changed = 0, False
+        count, changed, period = 0, False, plan.modified_ms(segments[0]) // plan.merge_ms
         for segment in segments:
             if count and writer.size + segment.size > plan.segment_bytes:
+                break
+            if count and plan.modified_ms(segment) // plan.merge_ms != period:
                 break
             if count and not changed:
                 changed = True
@@ -173,8 +180,7 @@ def rewrite(plan: CompactionPlan, keys: KeyMap, segments: Sequence[Segment]) -> 
             count += 1
         if changed:
             writer.finish()
-            disk = plan.files.disk
-            disk.set_modified_ms(path, disk.modified_ms(plan.files.segment(segments[count - 1].base)))
+            plan.files.disk.set_modified_ms(path, plan.modified_ms(segments[count - 1]))
             file.sync()
     finally:
         file.close()

@@ -84,15 +84,22 @@ DIFFERENCES = (
             "They can.", "A mirror's promotion changes them to fence the topic."),
     )),
     Difference("retention", "Retention", "", (
-        Row("The default `retention.ms` deletes all records after 7 days.",
-            "It is described as 7 days, but [deletes only what every group has finished](retention.md).",
-            "Time alone deletes nothing that is unread."),
-        Row("A `retention.ms` or `retention.bytes` that is set deletes unread records.",
-            "Up to 1 GiB per partition is kept for active groups.", "A slow consumer loses nothing."),
+        Row("The default `retention.ms` is 7 days.", "It is -1, so [nothing is deleted](retention.md).",
+            "Only a limit that somebody has set deletes records."),
+        Row("A `retention.ms` or `retention.bytes` ignores the groups.",
+            "A group that still reads the topic delays it, by at most 1 GiB per partition and 7 days.",
+            "A slow consumer loses nothing."),
+        Row("The default `delete.retention.ms` is one day.",
+            "It is -1: a tombstone stays for a day, and until the topic's groups have passed it.",
+            "A stopped reader misses no deletion."),
+        Row("IncrementalAlterConfigs can delete any config of a topic.",
+            "Kafka's tools cannot delete `nebula.deletion.protection`, but can set it to false. They neither see nor "
+            "delete the configs in which the nodes keep their state.",
+            "Tools that delete the configs that they do not know remove no protection."),
         Row("A record's age is that of its timestamp.", "It counts from the record's arrival, if that is later.",
             "Imported and restored records stay."),
         Row("The offsets of every idle group expire.",
-            "They stay while their topic has records, unless `offsets_retention` is set. Those of `TOPIC-resent` "
+            "They stay while their topic exists, unless `offsets_retention` is set. Those of `TOPIC-resent` "
             "always stay.", "A group that runs rarely neither repeats nor skips records."),
     )),
     Difference("security", "Security", f"SaslHandshake ConsumerGroupDescribe ShareGroupDescribe {_TOKENS}", (

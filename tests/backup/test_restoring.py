@@ -293,7 +293,7 @@ class DefaultTests(MemoryCase):
             ("cleanup.policy", "compact,delete", {"cleanup.policy": "delete"}),
         ):
             self.new.known, self.new.cluster_configs = {}, {f"log.{name}": value}
-            self.restore(notes=["could delete restored records" if own else "inherit defaults"])
+            self.restore(notes=["could delete restored records"] if own else [])
             self.assertEqual(self.new.own_configs("t"), own)
 
     def test_defaults_of_the_backup(self):

@@ -5,6 +5,7 @@ from kombu.exceptions import ChannelError
 from nebula.celery import messages, private_queues
 from nebula.celery.topics import escaped
 from nebula.client.core.jobs.job import JobOutcome
+from nebula.cluster.cleaning import RetentionConfig
 from nebula.errors.client import InvalidArgument, NotAuthorised, TimedOut, TopicExists
 from nebula.records.schedules import schedule_topic
 from tests.celery.memory_client import TransportCase, failing
@@ -21,7 +22,9 @@ class TaskQueueTests(TransportCase):
         self.declare("q", "x")
         self.declare(RESULTS, **PRIVATE)
         configs, may_create = self.client.configs, self.client._core.cluster.may_create
-        self.assertEqual(configs["celery.q"], {"retention.ms": "-1", "nebula.retention.consumed": "true"})
+        strict = {"cleanup.policy": "compact", "retention.ms": "1", "retention.bytes": "1"}  # defaults of a cluster
+        policy = RetentionConfig.of(strict | {"nebula.retention.segments": "1"} | configs["celery.q"])
+        self.assertEqual((policy.delete, policy.has_limit, policy.consumed), (True, False, True))
         self.assertEqual(configs["celery._bindings"], {"cleanup.policy": "compact"})
         self.assertEqual(configs["celery._results"]["retention.ms"], "86400000")
         self.assertFalse(may_create("celery.q"))

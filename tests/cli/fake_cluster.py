@@ -212,6 +212,8 @@ class FakeClusterCase(CommandCase):
         super().setUp()
         self.nodes, self.topics, self.configs = {}, {}, {}
         self.patch(plans, "_warn_of_retries", mock.AsyncMock(return_value=None))
+        self.count_released = mock.AsyncMock(return_value=RecordCount(0, True))
+        self.patch(plans, "count_released", self.count_released)
         self.count_records = mock.AsyncMock(return_value=RecordCount(25, True))
         for name in "count_records", "count_older":
             self.patch(plans, name, self.count_records)

@@ -234,7 +234,7 @@ class RestoreTests(NodeCase):
         self.assertEqual((self.config("copy", "nebula.restoring"), self.client.quotas()), ("false", []))
         self.expect(0, restore)
         self.assertEqual((self.values("orders"), len(self.client.quotas())), (["first"], 1))
-        self.assertNotEqual(self.config("orders", "retention.ms"), "-1")
+        self.assertTrue(self.client.topic_configs("orders")["retention.ms"].default)
 
     def test_an_earlier_restore_point_and_missing_records(self):
         """If this failed, --at would be ignored, or a restore that lacks records would succeed."""

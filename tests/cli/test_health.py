@@ -88,6 +88,7 @@ class TopicCommandTests(SynchronousTestCase):
     def rows(self, *arguments):
         self.patch(health, "RECHECK_S", 0.0)
         self.patch(topic_admin, "connect", lambda _brokers: nullcontext(LaggingCluster()))
+        self.patch(topic_admin, "retention_status", lambda _client, _topic: None)
         self.patch(topic_admin, "node_names", lambda _client: NAMES)
         return json.loads(nebula("topic", *arguments, "-o", "json", "-b", ADDRESS).out)
 

@@ -49,18 +49,18 @@ class AlterTests(NodeCase):
         self.assertEqual(self.config("orders", "retention.ms"), "-1")
 
     def test_a_return_to_the_built_in_default(self):
-        """If this failed, --unset would warn of deletions that the default does not make, or hide those of Kafka."""
-        for topic in "orders-dead", "capped-dead", "kafka-dead":
-            self.client.create_topic(topic, 1, configs={"retention.ms": "-1"})
-            self.client.publish(topic, None, "letter")
+        """If this failed, --unset would warn of deletions that the default does not make."""
         self.client.alter_topic_configs("orders", {"retention.ms": -1})
-        self.client.alter_topic_configs("capped-dead", {"nebula.retention.group.bytes": 1 << 30})
-        self.expect(0, "topic alter orders-dead --unset retention.ms", without=["warning"])
-        self.expect(1, "topic alter orders --unset retention.ms", "7 days once every group of the topic has finished")
-        warning = "older than 7 days. Right now, retention would delete"
-        self.expect(1, "topic alter capped-dead --unset retention.ms", warning, REFUSED)
-        self.patch(ClusterAccess, "level", lambda _access: 0)
-        self.expect(1, "topic alter kafka-dead --unset retention.ms", warning, REFUSED)
+        self.expect(0, "topic alter orders --unset retention.ms", without=["warning"])
+
+    def test_deleting_what_groups_have_passed(self):
+        """If this failed, the minimum age would take no unit, or turning the deletion on would need no --yes."""
+        alter = "topic alter orders -c nebula.retention.consumed="
+        self.expect(1, alter + "7d", "older than 7 days as soon as all groups", REFUSED)
+        self.expect(0, alter + "7d --yes")
+        self.expect(0, alter + "8d", without=["warning"])
+        self.expect(1, alter + "true", "This deletes records as soon as", REFUSED)
+        self.expect(2, alter + "soon")
 
     def test_more_partitions_for_keys(self):
         """If this failed, tombstones would miss their keys' values, or a key's records lose their order, unasked."""

@@ -40,7 +40,7 @@ class SetUpTests(QueueCase):
     def test_new_group(self):
         """If this failed, letters would expire, lack their record, or be refused for their size."""
         self.work(UNSET)
-        configs = {"retention.ms": "-1", "errors.deadletterqueue.group.enable": "true"}
+        configs = {"cleanup.policy": "delete", "retention.ms": "-1", "errors.deadletterqueue.group.enable": "true"}
         configs["max.message.bytes"] = str(64 << 20)
         self.assertEqual(self.changes(apis.CREATE_TOPICS, "topics"), [configs])
         self.assertEqual(self.changes(apis.ALTER_CONFIGS, "resources"), [{TOPIC_CONFIG: "dlq.g", COPY_CONFIG: "true"}])

@@ -194,7 +194,7 @@ class LetterTests(GroupCase):
             {row["name"]: row["value"] for row in body["topics"][0]["configs"]}
             for body in self.sent(apis.CREATE_TOPICS)
         ]
-        configs = {"retention.ms": "-1", "max.message.bytes": str(64 << 20)}
+        configs = {"cleanup.policy": "delete", "retention.ms": "-1", "max.message.bytes": str(64 << 20)}
         self.assertEqual((sent, self.values("failed")), ([configs | {LETTERS_ALLOWED: "true"}, configs], [b"0"]))
 
     def test_letter_that_is_too_large(self):

@@ -171,8 +171,9 @@ class RollTests(SynchronousTestCase):
             "each election would cost each idle log a segment",
         )
         old = SegmentSummary(0, 10, 100, NOW - 51)
-        self.assertTrue(wants_roll(old, NOW - 51, 0, 10, NOW, policy(retention_ms=50)))
-        self.assertFalse(wants_roll(old, NOW - 51, 0, 9, NOW, policy(retention_ms=50)), "it could not be deleted yet")
+        self.assertTrue(wants_roll(old, NOW - 1, 0, 10, NOW, policy(retention_ms=50)))
+        self.assertFalse(wants_roll(old, NOW - 1, 0, 9, NOW, policy(retention_ms=50)), "it could not be deleted yet")
+        self.assertTrue(wants_roll(young, NOW - 50, 0, 10, NOW, policy(retention_ms=50)), "its first record is due")
         self.assertFalse(wants_roll(old, NOW - 51, 0, 10, NOW, policy()))
 
 

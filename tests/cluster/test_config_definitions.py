@@ -54,7 +54,7 @@ class DefinitionTests(SynchronousTestCase):
         for before, after, words in (
             ({}, {"retention.ms": "7"}, "older than 7 ms"),
             ({}, {"nebula.retention.records": "5"}, "A lower nebula.retention.records"),
-            ({"cleanup.policy": "compact"}, {}, "older than"),
+            ({"cleanup.policy": "compact", "retention.ms": "7"}, {"retention.ms": "7"}, "older than"),
             ({"remote.storage.enable": "true"}, {}, "only in the bucket"),
         ):
             self.assertIn(words, deletion_warning(before, after))

@@ -10,7 +10,7 @@ from types import SimpleNamespace
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.assignors import ASSIGNORS, SERVER_ASSIGNORS, TopicSubscription
-from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
+from nebula.broker.coordinators.group_positions import LocalGroups
 from nebula.broker.coordinators.lag import GroupLag, PartitionLag
 from nebula.broker.health.monitoring.group_reports import GroupReports
 from nebula.broker.process.turns import Pace
@@ -232,9 +232,10 @@ class CoordinatorTests(SynchronousTestCase):
         def prepare(size: int) -> Action:
             topics = {number.to_bytes(16): SimpleNamespace(name=name) for number, name in enumerate(names(size))}
             cluster = SimpleNamespace(topic=lambda _name, topic_id: topics[topic_id])
-            rounds = ConsumedRounds(None, None, cluster, None, Coordinator())
+            groups = LocalGroups([], [], cluster, Coordinator())
+            groups.pace = Pace(None)
             shard = SimpleNamespace(states={ShareKey("g", topic.hex(), 0): ShareState(1, start=5) for topic in topics})
-            adding = rounds._add_queues(Floors(), shard, set(names(size)), Pace(None))
+            adding = groups._add_queues(Floors().add, shard, set(names(size)))
             return partial(self.assertRaises, StopIteration, adding.send, None)
 
         self.assertLess(growth(prepare, 30), LINEAR)

@@ -27,6 +27,7 @@ SEGMENTS = [SegmentSummary(10 * index, 10 * index + 10, 100, 100 * index + 100) 
 NOW = 1000
 KEEP_ALL = RetentionConfig(True, -1, -1, -1, False, -1, 0, False, 5000)
 UNKNOWN = NeededOffsets(False)
+DAY_MS, GIB = 86_400_000, 1 << 30
 COMPACTED, TIERED = {"cleanup.policy": "compact"}, {"remote.storage.enable": "true"}
 
 
@@ -58,9 +59,9 @@ class RetentionTests(SynchronousTestCase):
 
     def test_when_groups_are_asked(self):
         """If this failed, retention would decide without the offsets that it depends on."""
-        for limit in ("ms", "bytes", "segments"):
+        for limit, value in ("ms", 0), ("bytes", 0), ("segments", 1):
             self.assertEqual(
-                [KEEP_ALL._replace(groups=flag, **{limit: 0}).asks_groups for flag in (True, False)], [True, True]
+                [KEEP_ALL._replace(groups=flag, **{limit: value}).asks_groups for flag in (True, False)], [True, True]
             )
         self.assertEqual(
             [KEEP_ALL._replace(consumed=True, delete=flag).asks_groups for flag in (True, False)], [True, False]
@@ -108,48 +109,67 @@ class RetentionTests(SynchronousTestCase):
             self.assertEqual(new_start(segments, 40, NOW, KEEP_ALL._replace(**limits), UNKNOWN), expected)
 
 
-class DefaultRetentionTests(SynchronousTestCase):
-    """All segments are a month old."""
+class TableTests(SynchronousTestCase):
+    """The table of docs/retention.md. Each segment has 1 GiB, and they are 40, 30, 20 and 10 days old."""
 
     def start(self, needs, **configs):
-        policy = RetentionConfig.of({name.replace("_", "."): value for name, value in configs.items()})
-        return new_start([each._replace(size=1 << 30) for each in SEGMENTS], 40, 30 * 86_400_000, policy, needs)
+        policy = RetentionConfig.of({name.replace("_", "."): str(value) for name, value in configs.items()})
+        segments = [each._replace(size=GIB, newest_ms=each.base * DAY_MS) for each in SEGMENTS]
+        return new_start(segments, 40, 40 * DAY_MS + 1, policy, needs)
 
-    def test_only_what_every_group_has_finished(self):
-        """If this failed, time alone would delete unread records, or finished ones would stay."""
+    def test_nothing_is_set(self):
+        """If this failed, a consumer that starts at the end would delete a topic's unread history."""
+        cases = UNKNOWN, NeededOffsets(True), NeededOffsets(True, 40, 40), NeededOffsets(True, None, 40)
+        self.assertEqual({self.start(each) for each in cases}, {0})
+
+    def test_a_limit_ignores_groups_that_have_left(self):
+        """If this failed, a stopped group would keep records that somebody has ordered deleted."""
+        stopped = NeededOffsets(True, None, 0)
+        self.assertEqual(self.start(stopped, retention_ms=18 * DAY_MS), 30)
+        self.assertEqual(self.start(stopped, retention_bytes=3 * GIB), 10)
+        self.assertEqual(self.start(stopped, nebula_retention_segments=2), 20)
+
+    def test_a_reader_delays_a_limit_by_a_gibibyte_and_a_week(self):
+        """If this failed, a stuck reader would keep records for ever, or a slow one would lose them at once."""
+        for needs in NeededOffsets(True, 0, 0), UNKNOWN:
+            self.assertEqual(self.start(needs, retention_ms=18 * DAY_MS), 20)
+            starts = [
+                self.start(needs, retention_ms=days * DAY_MS, nebula_retention_group_bytes=-1) for days in (23, 24)
+            ]
+            self.assertEqual(starts, [20, 10])
+            self.assertEqual(self.start(needs, retention_ms=18 * DAY_MS, nebula_retention_groups="false"), 30)
+
+    def test_the_delay_of_a_size_limit_ends(self):
+        """If this failed, a stuck reader would keep a topic above its size for ever, or for no time at all."""
+        limits = {"retention_bytes": GIB, "nebula_retention_group_bytes": -1}
+        starts = [
+            self.start(NeededOffsets(True, 0, 0), nebula_retention_group_idle_ms=days * DAY_MS, **limits)
+            for days in (15, 25, 35)
+        ]
+        self.assertEqual(starts, [20, 10, 0])
+
+    def test_what_all_groups_have_passed(self):
+        """If this failed, unread records would be deleted, passed ones would stay, or the minimum age be ignored."""
         cases = UNKNOWN, NeededOffsets(True), *(NeededOffsets(True, 40, each) for each in (0, 19, 20, 40))
-        self.assertEqual([self.start(each) for each in cases], [0, 0, 0, 10, 20, 30])
-
-    def test_limits_that_are_set_apply(self):
-        """If this failed, a stopped group would fill the disks although somebody has set a limit."""
-        stopped, gib = NeededOffsets(True, None, 0), 1 << 30
-        self.assertEqual(self.start(stopped, retention_ms="604800000"), 30)
-        self.assertEqual(self.start(NeededOffsets(True, 0, 0), retention_ms="604800000"), 20)
-        self.assertEqual(self.start(stopped, nebula_retention_groups="false"), 30)
-        self.assertEqual(self.start(stopped, retention_bytes=str(3 * gib)), 10)
-        self.assertEqual([self.start(stopped, nebula_retention_group_bytes=str(n)) for n in (gib, -1)], [20, 0])
+        for value, starts in ("true", [0, 0, 0, 10, 20, 30]), (30 * DAY_MS, [0, 0, 0, 10, 20, 20]):
+            self.assertEqual([self.start(each, nebula_retention_consumed=value) for each in cases], starts)
 
     def test_one_old_file_proves_the_arrival_of_earlier_ones(self):
         """If this failed, a touched file would stop retention, or records would be deleted soon after they arrived."""
         for times, count in (([1, 2, 3], 3), ([9, 2, 3], 3), ([1, 5, 6], 1), ([1, 4, 6], 2), ([5, 6, 7], 0), ([], 0)):
             self.assertEqual(count_arrived(len(times), times.__getitem__, 5), count, times)
 
-    def test_a_copy_keeps_whether_retention_is_set(self):
-        """If this failed, a mirror or a restore would delete unread records, or keep what its source deletes."""
+    def test_a_copy_has_the_limit_that_its_source_applies(self):
+        """If this failed, a copy would get the seven days that 0.8.0 only describes, or lose those of Kafka."""
 
-        def copied(value, source, **target):
-            described = {"retention.ms": Config("retention.ms", value, True, False, source)}
-            return inherited_differences(described_values(described), {"retention.ms": target["ms"]} if target else {})
+        def copied(source, *other_names, **defaults):
+            described = {name: Config(name, "true", True, False, 5) for name in other_names}
+            described["retention.ms"] = Config("retention.ms", "604800000", True, False, source)
+            return inherited_differences(described_values(described), defaults and {"retention.ms": defaults["ms"]})
 
-        self.assertEqual([copied("604800000", 5), copied("604800000", 5, ms="-1"), copied("9", 3, ms="9")], [{}] * 3)
-        self.assertEqual(copied("604800000", 3), {"retention.ms": "604800000"})
-        self.assertEqual(copied("3600000", 5), {"retention.ms": "3600000"})
-        self.assertEqual(copied("604800000", 5, ms="604800000"), {"retention.ms": "-1"})
-
-    def test_setting_any_age_is_warned_of(self):
-        """If this failed, a longer retention would silently delete the unread records that the default has kept."""
-        self.assertIn("older than 30 days", deletion_warning({}, {"retention.ms": str(30 * 86_400_000)}))
-        self.assertIsNone(deletion_warning({"retention.ms": "604800000"}, {}))
+        week, of_nebula = {"retention.ms": "604800000"}, "nebula.retention.groups"
+        self.assertEqual([copied(5), copied(3, of_nebula), copied(5, of_nebula)], [week, week, {}])
+        self.assertEqual([copied(5, ms="604800000"), copied(5, of_nebula, ms="9")], [{}, {"retention.ms": "-1"}])
 
 
 class CompactionTests(SynchronousTestCase):
@@ -192,17 +212,19 @@ class CompactionTests(SynchronousTestCase):
 class WarningTests(SynchronousTestCase):
     def test_only_the_direction_that_deletes_is_warned_of(self):
         """If this failed, a config change would delete records without a warning, or a harmless one would get one."""
-        groups = {"nebula.retention.groups": "true"}
+        groups = {"retention.ms": "5"}
         for base, name, keeps, deletes in (
             ({}, "retention.ms", "-1", "0"),
             ({}, "retention.ms", "2", "1"),
             ({}, "retention.bytes", "-1", "0"),
             ({}, "nebula.retention.segments", "0", "1"),
-            ({}, "cleanup.policy", "compact", "compact,delete"),
+            (groups, "cleanup.policy", "compact", "compact,delete"),
             ({}, "cleanup.policy", "delete", "compact,delete"),
             (COMPACTED, "delete.retention.ms", "2", "1"),
             (COMPACTED, "min.compaction.lag.ms", "2", "1"),
-            ({}, "nebula.retention.groups", "true", "false"),
+            (groups, "nebula.retention.groups", "true", "false"),
+            (COMPACTED, "delete.retention.ms", "-1", "999999999"),
+            ({}, "nebula.retention.consumed", "2", "1"),
             (groups, "nebula.retention.group.bytes", "-1", "0"),
             (groups, "nebula.retention.group.idle.ms", "2", "1"),
             ({}, "nebula.retention.consumed", "false", "true"),

@@ -28,7 +28,7 @@ class Configs(SynchronousTestCase):
             ("internal", {"topic": "__consumer_offsets"}),
             ("compacted", {"after": ON | {"cleanup.policy": "compact,delete"}}),
             ("write.caching", {"after": ON | {"write.caching": "true"}}),
-            ("exceeds retention.ms", {"after": ON | {"local.retention.ms": "-1"}}),
+            ("exceeds retention.ms", {"after": ON | {"local.retention.ms": "-1", "retention.ms": "8"}}),
             ("exceeds retention.bytes", {"after": ON | {"local.retention.bytes": "9", "retention.bytes": "8"}}),
             ("no effect", {"after": ON | {"local.retention.ms": "5", "remote.log.copy.disable": "true"}}),
             ("remote.log.delete.on.disable", {"before": ON, "after": {}}),

@@ -99,7 +99,7 @@ class ConfigTests(SynchronousTestCase):
 
     def test_effective(self) -> None:
         """If this failed, a topic's own config would not win over the default."""
-        self.assertEqual(effective_config({}, "retention.ms"), "604800000")
+        self.assertEqual(effective_config({}, "retention.ms"), "-1")
         self.assertEqual(effective_config({"retention.ms": "5"}, "retention.ms"), "5")
 
 

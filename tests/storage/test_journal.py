@@ -766,7 +766,7 @@ class DiskSpaceTests(JournalTestCase):
             node.write(1, size=1000)
         self.disk.crash(Worst())
         space = Space(self.disk, "/d", ballast=10_000)
-        space.hold()
+        space.begin()
         self.disk.capacity = self.disk.used() + 2000
         self.assertEqual(self.assertRaises(OSError, Follower, self.disk).errno, errno.ENOSPC)
         self.assertEqual(Follower(self.disk, space=space).content(1), joined(node.sent[1]))

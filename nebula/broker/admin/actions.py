@@ -25,6 +25,7 @@ from nebula.broker.admin.plans import (
     run_plan,
     warn_of_config_change,
     warn_of_more_partitions,
+    warn_of_release,
 )
 from nebula.broker.admin.record_actions import RecordActions
 from nebula.broker.admin.responses.access import UsedRuleRow
@@ -175,9 +176,9 @@ class Actions:
         self._check(reader, Operation.ALTER_CONFIGS, Resource.TOPIC, name)
         topic = existing_topic(name, self._snapshot)
         await self._alter_configs(TOPIC, name, configs, reader, execute=False)  # validates them
-        inherited, built_in = self._snapshot.state.topics.defaults, {k: v.default for k, v in DEFINITIONS.items()}
-        set_before, set_after = {**inherited, **topic.own}, {**inherited, **_edited(topic.own, configs)}
-        before, after = built_in | set_before, built_in | set_after
+        topics, built_in = self._snapshot.state.topics, {k: v.default for k, v in DEFINITIONS.items()}
+        set_before, set_after = topic.configs, topics.in_force(name, _edited(topic.own, configs))
+        before, after = {**built_in, **set_before}, built_in | set_after
         _check_names(configs, before)
         warning, deleted = await self._clients.run(reader, partial(warn_of_config_change, name, set_before, set_after))
         if execute:
@@ -253,10 +254,12 @@ class Actions:
     async def _delete_group(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         group = text(body, "group")
         self._check(reader, Operation.DELETE, Resource.GROUP, group)
+        partitions = (await self._planned(partial(plan_group_deletion, group), reader, execute=False)).partitions
+        warning = await self._clients.run(reader, partial(warn_of_release, {group: partitions}))
         retries = (await self._planned(partial(plan_group_deletion, group), reader, execute)).retries
         command = shlex.join(["nebula", "group", "delete", group])
         summary = f"The group {group} and its offsets {'were' if execute else 'would be'} deleted."
-        return ActionOutcome(summary + discarded_retries(retries, execute), command, identity=retries)
+        return ActionOutcome(summary + discarded_retries(retries, execute), command, identity=retries, warning=warning)
 
     async def _reset(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         group, topic = text(body, "group"), text(body, "topic")

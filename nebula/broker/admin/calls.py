@@ -9,7 +9,9 @@ from nebula.broker.admin.responses.jobs import JobRow
 from nebula.broker.admin.tables import BadRequest
 from nebula.broker.calls.declaration import CALL_NUMBER, LEADER_TERM, READ_ONLY, ReceiverChecks, peer_call
 from nebula.broker.tiers.partition import PartitionTierStatus
+from nebula.broker.upkeep.retention import Arrival, RetentionPlan
 from nebula.cluster.access.acls import Rule
+from nebula.levels import ELEVENTH
 from nebula.model import NotLeading, Offset
 from nebula.records.job_selection import JobSelection, ListedState, WaitingState
 from nebula.storage import CorruptLog, NotLocal
@@ -156,17 +158,33 @@ def discard_jobs(request: PartitionDiscard, execute: bool, /) -> DiscardStep:
     """Count or discard the first selected jobs that wait in a queue's partition, which the receiver leads."""
 
 
-PartitionOffsets = list[tuple[int, Offset]]
+class TopicReplicas(NamedTuple):
+    """One node's replicas of a topic."""
+
+    arrivals: list[Arrival]
+    bytes: int
 
 
-@peer_call("retention_arrivals", READ_ONLY, timeout_s=1.0)
-def find_arrivals(topic: str, configs: dict[str, str], /) -> PartitionOffsets:
-    """The offsets before which the receiver's replicas have had the records for longer than the configs allow."""
+class PartitionPlan(NamedTuple):
+    """What a retention check would do to a partition now."""
+
+    partition: int
+    plan: RetentionPlan | None
+    """None if the leader knows too little about the groups or the bucket."""
+    oldest_ms: int | None
+    """See `ReplicaCheck.oldest_ms`."""
 
 
-@peer_call("retention_starts", READ_ONLY, timeout_s=2.0)
-def find_starts(topic: str, configs: dict[str, str], arrivals: PartitionOffsets, /) -> PartitionOffsets:
-    """The log starts that a retention check with these configs would give the partitions that the receiver leads."""
+@peer_call("topic_replicas", READ_ONLY, since=ELEVENTH, timeout_s=1.0)
+def describe_replicas(topic: str, configs: dict[str, str], /) -> TopicReplicas:
+    """The size of the receiver's replicas, and their records that are old by these configs."""
+
+
+@peer_call("plan_retention", READ_ONLY, since=ELEVENTH, timeout_s=2.0)
+def plan_retention(
+    topic: str, configs: dict[str, str], arrivals: list[Arrival], without: list[str], /
+) -> list[PartitionPlan]:
+    """The plans for the partitions that the receiver leads, with these configs and without these groups."""
 
 
 @peer_call("relay", ReceiverChecks("the producer's epoch and sequence number"), timeout_s=5.0)

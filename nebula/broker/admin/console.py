@@ -59,7 +59,8 @@ from nebula.broker.admin.responses.mirrors import MirroredPartitionRow, Mirrored
 from nebula.broker.admin.responses.partitions import HistoryResponse, MapResponse, MemoryGap, TopicLetters
 from nebula.broker.admin.responses.paths import ApiDetailPages, ApiPages, ItemResponse, PageResponse
 from nebula.broker.admin.responses.records import SearchLine
-from nebula.broker.admin.responses.topics import TopicResponse, TopicsResponse
+from nebula.broker.admin.responses.topics import RetentionStatus, TopicResponse, TopicsResponse
+from nebula.broker.admin.retention_preview import RetentionPreview
 from nebula.broker.admin.schedules import ScheduleHandlers
 from nebula.broker.admin.search import Search, parse_search
 from nebula.broker.admin.source import Query, SendMessage
@@ -144,6 +145,7 @@ class Console(NodeService):
         mirror_statuses: MirrorStatuses,
         schedules: Schedules,
         failures: FailureCounts,
+        retention: RetentionPreview,
     ) -> None:
         """:param links: the links to the other nodes. :param hand_over: transfers this node's leaderships.
         :param tell: records an event: its type, and what was done by whom.
@@ -182,6 +184,7 @@ class Console(NodeService):
             schedules=ScheduleHandlers(self._snapshot, schedules, settings.console_values),
             failures=FailureHandlers(failures, authorizer, settings.console_values),
             jobs=JobLister(cluster, leader_calls, authorizer, self._clock, settings.console_values),
+            retention=retention,
         )
         self._streams = LiveStreams(events, self._answer)
         self._rounds = ReportRounds(self._snapshot, calls, self._clock, turns, events.add, self._update_streams)
@@ -422,10 +425,11 @@ class PathHandlers:
         schedules: ScheduleHandlers,
         failures: FailureHandlers,
         jobs: JobLister,
+        retention: RetentionPreview,
     ) -> None:
         """`permissions_of` returns a reader's permissions, and `me` also the details of the connection."""
         self._snapshot, self._events, self._jobs, self._turns = snapshot, events, jobs, turns
-        self._permissions_of, self._readers = permissions_of, readers
+        self._permissions_of, self._readers, self._retention = permissions_of, readers, retention
         self._identity, self._wall_ms, self._failures = identity, wall_ms, failures
         calls = links.peer_calls
         self._groups = GroupHandlers(
@@ -474,6 +478,7 @@ class PathHandlers:
         return {
             "topics": self._topic,
             "schedules": schedules.one,
+            "lifetime": self._lifetime,
             "tiers": lambda name, _query, _reader: tiers.one(name),
             "groups": self._group_page,
             "jobs": self._job_page,
@@ -512,6 +517,12 @@ class PathHandlers:
         is_permitted = self._permissions_of(reader)["writes"] and self._readers.writes(reader, name)
         response["may_publish"] = is_open and is_permitted
         return response
+
+    async def _lifetime(self, name: str, _query: Query, reader: Caller) -> RetentionStatus:
+        self._readers.check(reader, Operation.DESCRIBE_CONFIGS, Resource.TOPIC, name)
+        if name not in self._snapshot.state.topics.topics:
+            raise no_topic(name, self._snapshot)
+        return await self._retention.status(name, partial(self._readers.sees, reader, Resource.GROUP))
 
     async def _group_rows(self, query: Query, reader: Caller, pace: Pace) -> GroupsResponse:
         may_see = partial(self._readers.sees, reader, Resource.GROUP)

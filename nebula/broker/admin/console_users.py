@@ -44,7 +44,7 @@ class NoConnection:
     def __init__(self) -> None:
         self.refused = RefusedBatches()
         self.account = BudgetAccount()
-        self.software = ""
+        self.software = "nebula"
         self.fetch_session = None
         self.at_close: set[object] = set()
 
@@ -234,7 +234,7 @@ class ConsoleUsers:
 
         :raises BadRequest: the permission is missing.
         """
-        if len(path) == 2 and path[0] in ("topics", "tiers", "schedules"):
+        if len(path) == 2 and path[0] in ("topics", "tiers", "schedules", "lifetime"):
             self.check(reader, Operation.DESCRIBE, Resource.TOPIC, path[1])
         elif len(path) == 2 and path[0] in ("groups", "jobs"):
             self.check(reader, Operation.DESCRIBE, Resource.GROUP, path[1])

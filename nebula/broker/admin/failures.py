@@ -135,6 +135,6 @@ def _errors(counts: Iterable[LetterCount]) -> list[DeadLetterError]:
 def _expiring(topic: Topic) -> ExpiringTopic | None:
     """Describe a dead letter topic that deletes its letters because of the cluster's default."""
     policy = RetentionConfig.of(topic.configs)
-    if not policy.delete or policy.ms < 0 or policy.by_default or "retention.ms" in topic.own or topic.copies_offsets:
+    if not policy.delete or policy.ms < 0 or "retention.ms" in topic.own or topic.copies_offsets:
         return None
     return {"topic": topic.name, "retention_ms": policy.ms}

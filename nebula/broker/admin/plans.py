@@ -4,6 +4,7 @@ A planner changes nothing, and raises the error with which the change would be r
 show, and `apply` makes exactly that change: to those offsets, or to the topic with that ID.
 """
 
+import json
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -15,11 +16,12 @@ from nebula.client.core.administration.groups import GroupReset
 from nebula.client.core.administration.record_counts import RecordCount, count_older, count_records
 from nebula.client.core.client import Core
 from nebula.client.core.consuming.starts import Start
+from nebula.client.core.producing.schedules import cluster_level
 from nebula.cluster.cleaning import RetentionConfig
 from nebula.cluster.config_deletions import Configs, deletion_warning, starts_compaction, tightens_retention
-from nebula.cluster.configs import DELETION_PROTECTION, effective_config
-from nebula.errors.client import ClientError, InvalidGroup, InvalidRequest, TopicProtected
-from nebula.errors.words import format_count
+from nebula.cluster.configs import DELETION_PROTECTION, described_values, effective_config
+from nebula.errors.client import ClientError, GroupNotEmpty, InvalidGroup, InvalidRequest, TopicProtected
+from nebula.errors.words import format_count, join_names
 from nebula.model import Offset, TopicPartition
 from nebula.records.group_resets import MAX_OFFSET
 from nebula.records.retries import PREFIX, retry_topic
@@ -30,6 +32,8 @@ Apply = Callable[[float], Coroutine[Any, Any, object]]
 SCHEMAS_WARNING = "This deletes all schemas of the registry. Records that use them can then no longer be decoded."
 RETRY_COUNT_S = 3.0
 """The time for counting the retries of a topic's jobs. A coordinator that is down must not prevent a deletion."""
+MAX_PATH_LENGTH = 30_000
+"""A report's path is a string of Kafka's protocol. That limits the groups whose effect is counted exactly."""
 RETENTION_PREVIEW_S = 4.0
 """The time for asking the leaders what a retention check would delete."""
 
@@ -83,19 +87,71 @@ async def plan_reset(
 
 
 class GroupDeletion(NamedTuple):
-    partitions: int
-    """The partitions in which the group has an offset."""
+    partitions: list[TopicPartition]
+    """The partitions whose offsets are deleted."""
     retries: int
-    """The jobs that wait in its retry topic."""
+    """The jobs that wait in its retry topic, and become dead letters."""
     apply: Apply
 
 
-async def plan_group_deletion(group: str, core: Core, deadline: float) -> GroupDeletion:
+async def plan_group_deletion(group: str, core: Core, deadline: float, topic: str | None = None) -> GroupDeletion:
+    """Plan to delete a group, or only its offsets in `topic`. For that, its members may go on reading other topics."""
     groups = core.groups
     await require_on_group(core.cluster, "DELETE", group, deadline)
+    if topic is None:
+        await groups.require_empty(group, deadline)
+        offsets, retries = await groups.offsets(group, deadline), await groups.retries_before(group, None, deadline)
+        return GroupDeletion(list(offsets), retries, partial(groups.delete, group))
+    await require_on_topic(core.cluster, "READ", topic, deadline)
+    described = await groups.describe(group, deadline)
+    partitions = [tp for tp in await groups.offsets(group, deadline) if tp.topic == topic]
+    if not partitions:
+        raise InvalidRequest(f"group {group!r} has no offset in {topic}")
+    if described.protocol != "share":
+        if any(tp.topic == topic for member in described.members for tp in member.assignment):
+            raise GroupNotEmpty(f"members of group {group!r} read {topic}")
+        return GroupDeletion(partitions, 0, partial(groups.delete_offsets, group, partitions))
     await groups.require_empty(group, deadline)
-    offsets, retries = await groups.offsets(group, deadline), await groups.retries_before(group, None, deadline)
-    return GroupDeletion(len(offsets), retries, partial(groups.delete, group))
+    retries = await groups.retries_before(group, dict.fromkeys(partitions, MAX_OFFSET), deadline)
+    return GroupDeletion(partitions, retries, partial(groups.delete_share_offsets, group, topic))
+
+
+async def count_released(topic: str, groups: Sequence[str], core: Core, deadline: float) -> RecordCount:
+    """Count the records that retention deletes once these groups have no offsets in a topic.
+    If the leaders do not say, the result is an upper bound."""
+    rows, path = None, f"released/{topic}/{json.dumps(groups)}"
+    if not await cluster_level(core.cluster, deadline):  # Kafka's retention ignores groups
+        return RecordCount(0, is_exact=True)
+    with suppress(ClientError):
+        if len(path) < MAX_PATH_LENGTH:
+            rows = await core.admin.report(path, min(deadline, core.loop.now + RETENTION_PREVIEW_S), topic=topic)
+    if not isinstance(rows, list):
+        with suppress(ClientError):
+            if not RetentionConfig.of(described_values(await core.admin.configs(topic, deadline))).asks_groups:
+                return RecordCount(0, is_exact=True)
+        return RecordCount((await count_records(core.cluster, topic, deadline)).number)
+    if not rows:
+        return RecordCount(0, is_exact=True)
+    before, after = [
+        await count_records(core.cluster, topic, deadline, {row[0]: row[at] for row in rows}) for at in (1, 2)
+    ]
+    if after.number is None or not before.is_exact:
+        return RecordCount(after.number)
+    return RecordCount(after.number - (before.number or 0), after.is_exact)
+
+
+async def warn_of_release(
+    partitions: Mapping[str, Sequence[TopicPartition]], core: Core, deadline: float
+) -> str | None:
+    """Describe the records that retention deletes once these groups have no offsets in these partitions."""
+    by_topic, counts = dict[str, list[str]](), []
+    for group, tps in partitions.items():
+        for topic in {tp.topic for tp in tps}:
+            by_topic.setdefault(topic, []).append(group)
+    for topic, groups in sorted(by_topic.items()):
+        if (count := await count_released(topic, groups, core, deadline)).number != 0:
+            counts.append(f"{count.describe()} of {topic}")
+    return f"Retention then deletes {join_names(counts)}. Deleted records cannot be recovered." if counts else None
 
 
 class TopicDeletion(NamedTuple):
@@ -149,7 +205,7 @@ async def plan_trim(tp: TopicPartition, before: Offset, configs: Configs, core: 
 
 
 async def warn_of_config_change(
-    topic: str, before: Configs, after: Configs, core: Core, deadline: float, keeps_unread: bool = True
+    topic: str, before: Configs, after: Configs, core: Core, deadline: float
 ) -> tuple[str | None, int | None]:
     """The `deletion_warning` for a topic, with the numbers of the records that it concerns, and their sum if known."""
     counts = dict[str, RecordCount]()
@@ -158,7 +214,7 @@ async def warn_of_config_change(
     if starts_compaction(before, after):
         counts["keyless"] = await count_records(core.cluster, topic, deadline, is_counted=lambda each: each.key is None)
     described = {name: count.describe() for name, count in counts.items()}
-    warning = deletion_warning(before, after, topic, keeps_unread, **described)
+    warning = deletion_warning(before, after, **described)
     numbers = [count.number for count in counts.values() if warning]
     return warning, None if None in numbers else sum(filter(None, numbers))
 

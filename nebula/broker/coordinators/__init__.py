@@ -18,6 +18,7 @@ it when it loses leadership.
 - `group_retries`: the coordinator's interface to retry topics (`nebula.broker.retries`).
 - `coalescing`: one commit or peer call for many concurrent requests.
 - `lag`: consumer lag. `consumed_offsets`: how far groups have read, for retention.
+  `group_positions`: this node's part of that.
 - `unstarted_partitions`: the partitions of a group's topics in which it has no offset.
 - `calls`: the calls between nodes that this package serves.
 """

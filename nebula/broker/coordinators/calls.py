@@ -1,7 +1,7 @@
 """The calls between nodes that concern transactions, share states and the positions of groups."""
 
 from collections.abc import Sequence
-from typing import Any, NotRequired, TypedDict
+from typing import Any, NamedTuple, NotRequired, TypedDict
 
 from nebula.broker.calls.declaration import CALL_NUMBER, LEADER_CALL_S, READ_ONLY, ReceiverChecks, peer_call
 from nebula.broker.upkeep.retention import Arrival, GroupNeedsQuery
@@ -10,6 +10,7 @@ from nebula.cluster.shares.allocation import LimitDemand, LimitGrant
 from nebula.cluster.shares.records import ShareKey
 from nebula.cluster.shares.tenant_allocation import TenantCounts, TenantDemand
 from nebula.cluster.transactions import TransactionPartition, TransactionRefused
+from nebula.levels import ELEVENTH
 from nebula.model import GroupID, NodeName, Offset, Term
 
 # ── transactions ──────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -122,8 +123,6 @@ class ConsumedResponse(TypedDict):
     its partition 0.
     """
     rows: list[FloorRow]
-    holders: NotRequired[list[tuple[str, str]]]
-    """For each row, the groups that have its two offsets. 0.7.0 sends neither these nor `arrivals`."""
     arrivals: NotRequired[list[Arrival]]
     """The knowledge of the node's replicas about the age of their records."""
     queues: NotRequired[list[QueueRow]]
@@ -138,3 +137,25 @@ def measure_lags(rows: LagQuestion, /) -> LagResult:
 @peer_call("floors", READ_ONLY, timeout_s=5.0)
 def find_consumed_offsets(question: GroupNeedsQuery, /) -> ConsumedResponse:
     """How far the groups that the receiver coordinates have read these topics."""
+
+
+@peer_call("floors_without", READ_ONLY, since=ELEVENTH, timeout_s=5.0)
+def find_offsets_without(question: GroupNeedsQuery, without: list[str], /) -> ConsumedResponse:
+    """Like `floors`, as if these groups were deleted."""
+
+
+class FoundGroups(NamedTuple):
+    covered: list[int]
+    """As in `ConsumedResponse`."""
+    names: list[str]
+
+
+@peer_call("delaying_groups", READ_ONLY, since=ELEVENTH, timeout_s=5.0)
+def find_delaying_groups(topic: str, idle_ms: int, limits: list[tuple[int, Offset, Offset]], /) -> FoundGroups:
+    """The receiver's groups that are behind in a topic. Each row has a partition, and the offsets before which a live
+    group and any group count as behind."""
+
+
+@peer_call("idle_groups", READ_ONLY, since=ELEVENTH, timeout_s=5.0)
+def find_idle_groups(idle_ms: int, /) -> FoundGroups:
+    """The receiver's groups that have had neither a member nor a commit for so long."""

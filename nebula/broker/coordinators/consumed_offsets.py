@@ -10,25 +10,34 @@ A node may become a partition's leader while the responses are in flight. It did
 result for it is unknown.
 """
 
-from collections.abc import Callable, Container, Iterable
+from collections.abc import Callable, Container, Iterable, Sequence
 
 from twisted.internet.defer import DeferredList
 
+from nebula.broker.calls.declaration import PeerCall
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.calls import ConsumedResponse, FloorRow, QueueRow, find_consumed_offsets
-from nebula.broker.coordinators.consumer_groups import AnyGroup, Coordinators, GroupShard
-from nebula.broker.coordinators.share_states import ShareStates, ShareStateShard
-from nebula.broker.coordinators.unstarted_partitions import needs_unstarted, unstarted_partitions
+from nebula.broker.coordinators.calls import (
+    ConsumedResponse,
+    FloorRow,
+    FoundGroups,
+    QueueRow,
+    find_consumed_offsets,
+    find_delaying_groups,
+    find_idle_groups,
+    find_offsets_without,
+)
+from nebula.broker.coordinators.consumer_groups import Coordinators
+from nebula.broker.coordinators.group_positions import LocalGroups
+from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.process.clock import DatedClock
-from nebula.broker.process.turns import Pace, TimedPace, Turns
 from nebula.broker.upkeep.deleted_jobs import QueuePosition
-from nebula.broker.upkeep.retention import Arrival, GroupNeedsQuery
+from nebula.broker.upkeep.retention import Arrival, GroupNeedsQuery, latest_arrival
 from nebula.cluster.cleaning import NeededOffsets
-from nebula.cluster.groups.offsets import Floors, Holder
+from nebula.cluster.groups.offsets import Floors, GroupPosition, PartitionKey
 from nebula.cluster.groups.records import TOPIC
 from nebula.cluster.shares.records import TOPIC as STATES
-from nebula.cluster.shares.records import UNKNOWN
+from nebula.levels import OLDEST
 from nebula.model import GroupID, Offset, TopicPartition
 
 
@@ -47,11 +56,10 @@ class ConsumedOffsets:
 
     def add(self, response: ConsumedResponse) -> None:
         self._missing -= set(response["covered"])
-        holders = response.get("holders") or [("", "")] * len(response["rows"])
-        for (idle_ms, topic, partition, live, every), names in zip(response["rows"], holders, strict=True):
+        for idle_ms, topic, partition, live, every in response["rows"]:
             if live is not None:
-                self._floors[idle_ms].add((topic, partition), Holder(live, names[0]), is_live=True)
-            self._floors[idle_ms].add((topic, partition), Holder(every, names[1]), is_live=False)
+                self._floors[idle_ms].add((topic, partition), GroupPosition(live, ""), is_live=True)
+            self._floors[idle_ms].add((topic, partition), GroupPosition(every, ""), is_live=False)
         for topic, partition, group, start, settled in response.get("queues", ()):
             self._queues.setdefault((topic, partition), {})[group] = QueuePosition(group, start, settled)
         for arrival in map(Arrival._make, response.get("arrivals", ())):
@@ -62,21 +70,13 @@ class ConsumedOffsets:
         return list(self._queues.get(tp, {}).values())
 
     def needs(self, idle_ms: int, tp: TopicPartition) -> NeededOffsets:
-        """The offsets that groups still need in one partition.
-        A consumer group is live if it has members or committed within `idle_ms`, and a share group always."""
+        """The offsets that groups still need in one partition."""
         if self._missing or (idle_ms, tp.topic) not in self._queried:
             return NeededOffsets(False)
-        live, every = self._floors[idle_ms].live.get(tp), self._floors[idle_ms].every.get(tp)
-        return NeededOffsets(True, live.offset if live else None, every.offset if every else None)
-
-    def slowest(self, idle_ms: int, tp: TopicPartition, is_live: bool) -> str:
-        """The group that has the offset `live` or `every` of `needs`; empty if its name is unknown."""
-        floors = self._floors[idle_ms]
-        return (floors.live if is_live else floors.every).get(tp, Holder(0, "")).group
+        return NeededOffsets(True, self._floors[idle_ms].live.get(tp), self._floors[idle_ms].every.get(tp))
 
     def arrived(self, group: GroupID, age_ms: int) -> Offset:
-        """The offset before which some replica of a partition has had the records for longer than `age_ms`."""
-        return max((each.offset for each in self._arrivals.get(group, ()) if each.age_ms >= age_ms), default=0)
+        return latest_arrival(self._arrivals.get(group, ()), age_ms)
 
 
 class ConsumedRounds:
@@ -98,93 +98,87 @@ class ConsumedRounds:
         self._links = links
         self._clock = clock
 
-    async def ask(self, query: GroupNeedsQuery) -> ConsumedOffsets:
-        """Query all nodes for the consumed offsets of the topics in `query`."""
-        groups, states = (
-            len(topic.partitions) if topic is not None else 0 for topic in map(self._cluster.topic, (TOPIC, STATES))
-        )
+    def serve_peers(self) -> None:
+        calls = self._links.peer_calls
+        find_consumed_offsets.serve(calls, self.here)
+        find_offsets_without.serve(calls, lambda query, without: self.here(query, frozenset(without)))
+        find_delaying_groups.serve(calls, self._delaying_here)
+        find_idle_groups.serve(calls, self._idle_here)
+
+    async def ask(self, query: GroupNeedsQuery, without: Sequence[str] = ()) -> ConsumedOffsets:
+        """Query all nodes for the consumed offsets of the topics in `query`. The groups in `without` do not count."""
+        groups, states = self._count_shards()
         consumed = ConsumedOffsets(groups, query, states)
         if query:
-            consumed.add(await self.here(query))
-            calls = [self._links.peer_calls.ask(name, find_consumed_offsets, query) for name in self._links.hellos()]
-            for succeeded, response in await DeferredList(calls, consumeErrors=True):
-                if succeeded:
-                    consumed.add(response)
+            consumed.add(await self.here(query, frozenset(without)))
+            call = (find_offsets_without, query, list(without)) if without else (find_consumed_offsets, query)
+            for response in await self._ask_peers(*call):
+                consumed.add(response)
         return consumed
 
-    async def here(self, query: GroupNeedsQuery) -> ConsumedResponse:
-        """This node's response to a query.
-        With an outdated cluster state it would overlook the groups of newer topics."""
-        if not await self._cluster.confirm_state():
+    async def delaying(self, topic: str, idle_ms: int, limits: list[tuple[int, Offset, Offset]]) -> list[str] | None:
+        """The result of `find_delaying_groups` for the whole cluster; None if a coordinator has not responded."""
+        own = await self._delaying_here(topic, idle_ms, limits)
+        return self._merge([own, *await self._ask_peers(find_delaying_groups, topic, idle_ms, limits)])
+
+    async def idle(self, idle_ms: int) -> list[str] | None:
+        """The result of `find_idle_groups` for the whole cluster; None if a coordinator has not responded."""
+        return self._merge([await self._idle_here(idle_ms), *await self._ask_peers(find_idle_groups, idle_ms)])
+
+    def _count_shards(self) -> list[int]:
+        """The partition counts of the offsets topic and of the share state topic."""
+        return [len(each.partitions) if each is not None else 0 for each in map(self._cluster.topic, (TOPIC, STATES))]
+
+    async def _ask_peers[T](self, call: PeerCall[..., T], *arguments: object) -> list[T]:
+        calls = self._links.peer_calls
+        nodes = [name for name in self._links.hellos() if call.since <= OLDEST or calls.is_served_by(name, call)]
+        responses = await DeferredList([calls.ask(name, call, *arguments) for name in nodes], consumeErrors=True)
+        return [response for succeeded, response in responses if succeeded]
+
+    def _merge(self, responses: Sequence[FoundGroups]) -> list[str] | None:
+        groups, states = self._count_shards()
+        if set(range(-states, groups)).difference(*(each.covered for each in responses)):
+            return None
+        return sorted({name for each in responses for name in each.names})
+
+    async def here(self, query: GroupNeedsQuery, without: Container[str] = frozenset()) -> ConsumedResponse:
+        """This node's response to a query."""
+        if (local := await self._local_groups()) is None:
             return {"covered": [], "rows": []}
-        shards, states = self._coordinators.shards(), self._states.shards()
-        pace = TimedPace(Turns(self._clock))
-        rows, holders, queues = list[FloorRow](), list[tuple[str, str]](), list[QueueRow]()
+        rows, queues = list[FloorRow](), list[QueueRow]()
         for idle_ms, topics in query:
-            floors, wanted = Floors(), set(topics)
-            since_ms = self._clock.wall_ms() - self._clock.doubt_ms() - idle_ms
-            for shard in shards:
-                await self._add_shard(floors, shard, wanted, since_ms, pace)
-            for state_shard in states:
-                queues += await self._add_queues(floors, state_shard, wanted, pace)
-            async for tp, every in pace.through(floors.every.items(), 2):
-                live = floors.live.get(tp)
-                rows.append((idle_ms, *tp, live.offset if live else None, every.offset))
-                holders.append((live.group if live else "", every.group))
-        covered = [
-            *(-1 - shard.index for shard in states if shard.alive),
-            *(shard.index for shard in shards if shard.alive),
-        ]
-        arrivals = list(self._arrivals())
-        return {"covered": sorted(covered), "rows": rows, "holders": holders, "queues": queues, "arrivals": arrivals}
+            floors = Floors()
 
-    async def _add_queues(
-        self, floors: Floors, shard: ShareStateShard, topics: Container[str], pace: Pace
-    ) -> list[QueueRow]:
-        """Add the positions of share groups in these topics, and return them."""
-        rows: list[QueueRow] = []
-        async for key, state in pace.through(shard.states.items(), 3):
-            topic = self._cluster.topic(None, bytes.fromhex(key.topic_id))
-            if topic is not None and topic.name in topics:
-                has_begun = state.start != UNKNOWN
-                floors.add((topic.name, key.partition), Holder(max(0, state.start), key.group), has_begun)
-                if has_begun:
-                    rows.append((topic.name, key.partition, key.group, state.start, state.delivery_complete_count))
-        return rows
+            def add(tp: PartitionKey, position: GroupPosition, is_live: bool) -> None:
+                if position.group not in without:
+                    floors.add(tp, position, is_live)
 
-    async def _add_shard(self, floors: Floors, shard: GroupShard, topics: set[str], since_ms: int, pace: Pace) -> None:
-        """Add the positions of a shard's groups. Idle ones are visited only if their topic's summary is outdated.
-        The lists are made in one reactor turn, so a group that changes between idle and active is in one of them."""
-        groups, summaries = dict(shard.active), []
-        for name in topics & shard.idle.topics.keys():
-            idle, topic = shard.idle.topics[name], shard.topic(name)
-            if idle.summary is not None and topic is not None and topic.topic_id == idle.topic_id:
-                summaries.append((name, topic.partitions, idle.summary))
-            else:
-                groups.update((each, shard.groups[each]) for each in idle.groups)
-        for name, partitions, summary in summaries:
-            async for index in pace.through(range(partitions), 2):
-                floors.add((name, index), summary.floor(index), summary.newest_ms >= since_ms)
-        for group in groups.values():
-            await self._add_group(floors, group, topics, since_ms, pace)
+            found = await local.visit(add, set(topics), idle_ms, may_summarize=not without)
+            queues += (row for row in found if row[2] not in without)
+            async for tp, every in local.pace.through(floors.every.items(), 2):
+                rows.append((idle_ms, *tp, floors.live.get(tp), every))
+        return {"covered": local.covered(), "rows": rows, "queues": queues, "arrivals": list(self._arrivals())}
 
-    async def _add_group(self, floors: Floors, group: AnyGroup, topics: set[str], since_ms: int, pace: Pace) -> None:
-        """Add a group's positions. It is live if it has members, or a commit at or after `since_ms`.
+    async def _delaying_here(self, topic: str, idle_ms: int, limits: list[tuple[int, Offset, Offset]]) -> FoundGroups:
+        if (local := await self._local_groups()) is None:
+            return FoundGroups([], [])
+        ends, names = {index: (max(live, every), every) for index, live, every in limits}, set[str]()
 
-        A partition in which it has no position counts from its beginning. If the group may never read it, that does not
-        hold back a limit that somebody has set. Those partitions come first, so that one whose first commit arrives
-        meanwhile is counted at least once.
-        """
-        is_live = group.live or not group.commits or any(row.time_ms >= since_ms for row in group.offsets.values())
-        beginning, is_needed = Holder(0, group.name), is_live and needs_unstarted(group)
-        subscribed = topics & (group.subscribed() or set()) if group.members else ()
-        for partitions in unstarted_partitions(group, self._cluster, subscribed):
-            async for tp in pace.through(partitions if partitions and partitions[0][0] in topics else (), 4):
-                floors.add(tp, beginning, is_needed)
-            if pace.spend(5):
-                await pace.rest()
-        async for tp, row in pace.through(group.offsets.items(), 3):
-            if tp[0] in topics and self._cluster.is_current_topic(tp[0], row):
-                floors.add(tp, Holder(row.offset, group.name), is_live)
-        if pace.spend(5 + 5 * len(group.members)):
-            await pace.rest()
+        def add(tp: PartitionKey, position: GroupPosition, is_live: bool) -> None:
+            if tp[1] in ends and position.offset < ends[tp[1]][not is_live]:
+                names.add(position.group)
+
+        await local.visit(add, {topic}, idle_ms, may_summarize=False)
+        return FoundGroups(local.covered(), sorted(names))
+
+    async def _idle_here(self, idle_ms: int) -> FoundGroups:
+        if (local := await self._local_groups()) is None:
+            return FoundGroups([], [])
+        names = await local.idle(idle_ms)
+        return FoundGroups(local.covered(), names)
+
+    async def _local_groups(self) -> LocalGroups | None:
+        """None with an outdated cluster state, with which this node would overlook the groups of newer topics."""
+        if not await self._cluster.confirm_state():
+            return None
+        return LocalGroups(self._coordinators.shards(), self._states.shards(), self._cluster, self._clock)

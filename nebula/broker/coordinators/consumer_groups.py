@@ -27,6 +27,7 @@ from nebula.broker.health.problem_kinds import ProblemKind
 from nebula.broker.health.problems import HealthProblem, health_problem
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
+from nebula.broker.process.memory import MemoryLimits
 from nebula.broker.process.turns import SlicedQueue
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
@@ -56,6 +57,7 @@ from nebula.cluster.groups.records import TOPIC
 from nebula.cluster.groups.share import NewState, ShareGroup, ShareGroupSettings
 from nebula.cluster.groups.streams import StreamsGroup, StreamsGroupSettings
 from nebula.cluster.transactions import ProducerEpoch
+from nebula.errors.words import format_size
 from nebula.model import DecodeError, TopicPartition
 from nebula.wire import errors
 
@@ -64,16 +66,9 @@ AnyGroup = Group | AssignedGroup[Any, Any, Any]
 SHARE_SETTINGS = ShareGroupSettings()
 GROUP_OVERHEAD_BYTES = 1_000
 """The measured memory overhead of a group in bytes, excluding its members and offsets."""
-MAX_BYTES_FOR_NEW_GROUPS = 512 << 20
-"""A node creates no new groups while its groups use more memory than this: 350,000 groups with one offset each."""
-FREE_GROUP_MEMORY = (
-    "Delete unused groups with `nebula group delete`, or give the nodes the setting `offsets_retention = 604800`, "
-    "which deletes every consumer group that has been idle for 7 days."
-)
+FREE_GROUP_MEMORY = "Delete unused groups with `nebula group delete --idle 30d`, or raise the setting max_memory."
 MAX_WATCHED_IDLE = 100
 """The idle groups of a shard that have metrics, and a row in the console."""
-MAX_GROUPS_BYTES = 1 << 30
-"""The memory limit up to which existing groups may still grow, so that a flood of new groups does not stop them."""
 
 MAX_MEMBERS_BYTES = 64 << 20
 """The memory budget for members of all groups: 40,000 at 700 bytes each. Beyond it, only addresses below their fair
@@ -267,10 +262,10 @@ class GroupShard(Shard):
         if `running`, its members."""
         before = self.groups.get(group.name)
         if before is None:
-            if self.loaded and self._owner.nbytes > MAX_BYTES_FOR_NEW_GROUPS:
+            if self.loaded and self._owner.nbytes > (limit := self._owner.bytes_for_new_groups):
                 raise GroupError(
                     errors.GROUP_MAX_SIZE_REACHED,
-                    f"the groups use more than {MAX_BYTES_FOR_NEW_GROUPS >> 20} MiB of memory. {FREE_GROUP_MEMORY}",
+                    f"the groups use more than {format_size(limit)} of memory. {FREE_GROUP_MEMORY}",
                 )
         elif (before.state != EMPTY or (isinstance(before, ShareGroup) and not before.is_unsaved)) and not running:
             text = f"Group {group.name} has members that use a different group protocol."
@@ -312,9 +307,9 @@ class GroupShard(Shard):
 
     def has_space(self, nbytes: int, client_host: str = "") -> bool:
         """Whether existing groups may use `nbytes` more memory."""
-        total = self._owner.nbytes + nbytes
-        if not client_host or total > MAX_GROUPS_BYTES or total <= MAX_MEMBERS_BYTES // 4:
-            return total <= MAX_GROUPS_BYTES
+        total, limit = self._owner.nbytes + nbytes, self._owner.max_bytes * 3 // 2  # new groups must not stop them
+        if not client_host or total > limit or total <= MAX_MEMBERS_BYTES // 4:
+            return total <= limit
         by_host = self._owner.members_bytes()
         own = by_host[client_host] + nbytes
         return own <= MAX_MEMBERS_BYTES // max(2, len(by_host) + 1) or (
@@ -543,15 +538,22 @@ class Coordinators(CoordinatedTopic[GroupShard]):
 
     def problems(self) -> Iterator[HealthProblem]:
         """Warn long before this node refuses new groups."""
-        if (nbytes := self._shards.nbytes) > MAX_BYTES_FOR_NEW_GROUPS // 4:
+        if (nbytes := self._shards.nbytes) > (limit := self._shards.bytes_for_new_groups) // 2:
             me, idle = self._cluster.me.node, sum(len(shard.idle.names) for shard in self.shards())
             text = (
-                f"The groups on {me} use {nbytes >> 20} MiB of memory, and {idle:,} of them are idle. "
-                f"Above {MAX_BYTES_FOR_NEW_GROUPS >> 20} MiB, it refuses new groups."
+                f"The groups on {me} use {format_size(nbytes)} of memory, and {idle:,} of them are idle. "
+                f"Above {format_size(limit)}, it refuses new groups."
             )
             yield health_problem(ProblemKind.GROUP_MEMORY, me, text, FREE_GROUP_MEMORY)
 
 
+def count_local_shards(cluster: ClusterView) -> int:
+    """The number of partitions of the offsets topic that have a replica on this node."""
+    topic = cluster.topic(TOPIC)
+    return sum(cluster.me.node in each.hosts for each in topic.partitions) if topic is not None else 0
+
+
+DEFAULT_MAX_BYTES = MemoryLimits().groups
 CONSUMER_DEFAULTS, STREAMS_DEFAULTS = ConsumerGroupSettings(), StreamsGroupSettings()
 
 
@@ -571,9 +573,12 @@ class GroupShards(Shards[GroupShard]):
         consumer_settings: ConsumerGroupSettings = CONSUMER_DEFAULTS,
         states: ShareStates | None = None,
         streams_settings: StreamsGroupSettings = STREAMS_DEFAULTS,
+        max_bytes: int = DEFAULT_MAX_BYTES,
+        count_replicas: Callable[[], int] = lambda: 0,
     ) -> None:
         """`on_rebalance` is called with every rebalance when it begins and when it ends.
-        Groups with server-side assignment need `topics`, and share groups need `states`."""
+        Groups with server-side assignment need `topics`, and share groups need `states`.
+        `count_replicas` returns the number of shards of which this node has a replica."""
         super().__init__(lambda index, replica: GroupShard(self, index, replica), clock)
         self.settings, self.consumer_settings, self.streams_settings = settings, consumer_settings, streams_settings
         self.topics = topics or GroupTopics()
@@ -589,6 +594,14 @@ class GroupShards(Shards[GroupShard]):
         self.resumed_heartbeats = SlicedQueue(clock)
         self.sweeps = Sweeps(settings.sweep_s, self.now())
         self.states = states
+        self.max_bytes, self._count_replicas = max_bytes, count_replicas
+
+    @property
+    def bytes_for_new_groups(self) -> int:
+        """The memory use up to which groups are created. The rest of `max_bytes` is for the shards that other nodes
+        lead, because this node must load them if those fail."""
+        led = max(1, len(self._shards))
+        return self.max_bytes * led // max(led, self._count_replicas())
 
     @property
     def nbytes(self) -> int:

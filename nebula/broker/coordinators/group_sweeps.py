@@ -3,17 +3,16 @@
 Offsets expire, topics are deleted, and groups become empty. This may affect 10,000 groups at once, and each needs a
 batch in the log, so the work is spread over many reactor turns.
 
-An unused offset stays while its topic has records, unless somebody has set `offsets_retention`. A group that has only
-such offsets is idle (`nebula.cluster.groups.idle`), and no sweep visits it until one of its topics is empty.
+An unused offset stays while its topic exists, unless somebody has set `offsets_retention`. A group that has only such
+offsets is idle (`nebula.cluster.groups.idle`), and no sweep visits it until one of its topics is deleted.
 """
 
 from collections import deque
-from collections.abc import Callable, Collection, Container, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Generator, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Any, NamedTuple, Protocol
 
-from twisted.internet.defer import Deferred, succeed
-from twisted.logger import Logger
+from twisted.internet.defer import Deferred
 from twisted.python.failure import Failure
 
 from nebula.cluster.groups import Committed, Group, GroupError, GroupSettings
@@ -70,15 +69,11 @@ class DeletedTopics(NamedTuple):
 class Sweeps:
     """Runs the sweeps. `tick` must be called regularly with the shards that are led and loaded here."""
 
-    log = Logger()
-
     def __init__(self, every_s: float, now: float) -> None:
         self._every_s = every_s
         self._next = now + every_s
         self._work: deque[Iterator[int]] = deque()
         self._deleted = DeletedTopics(set(), {})
-        self.find_empty: Callable[[Collection[str]], Deferred[set[str] | None]] = lambda _topics: succeed(None)
-        """Returns the given topics that are known to have no records. None: the cluster state may be outdated."""
 
     def topic_deleted(self, name: str, topic_id: bytes, now_ms: int) -> None:
         """Delete the offsets that were committed for this topic. A later topic of the same name has its own.
@@ -95,7 +90,7 @@ class Sweeps:
             self._deleted = DeletedTopics(set(), {})
         elif not self._work and now >= self._next:
             self._next = now + self._every_s
-            self._work.append(self._sweep(list(shards())))
+            self._work.extend(map(_sweep_shard, shards()))
         left = UNITS_PER_TICK
         while self._work and left > 0:
             units = next(self._work[0], None)
@@ -103,24 +98,6 @@ class Sweeps:
                 self._work.popleft()
             else:
                 left -= units
-
-    def _sweep(self, shards: Sequence[SweptShard]) -> Iterator[int]:
-        """Delete offsets that have expired, and groups of which nothing is left."""
-        topics: set[str] = set()
-        for shard in (each for each in shards if not each.settings.is_retention_set):
-            topics.update(shard.idle.topics)
-            for group in list(shard.active.values()):
-                topics.update(name for name, _index in unused_offsets(group, shard.unused_before_ms()))
-                yield _scan_units(group)
-        outcome: list[set[str] | None] = []
-        found = self.find_empty(topics) if topics else succeed(set[str]())
-        found.addErrback(lambda failure: self.log.failure("empty topics could not be found", failure))
-        found.addCallback(outcome.append)
-        while not outcome:
-            yield UNITS_PER_TICK
-        if outcome[0] is not None:
-            for shard in shards:
-                yield from _sweep_shard(shard, outcome[0])
 
 
 def _scan_units(group: OffsetsOwner) -> int:
@@ -159,24 +136,25 @@ def _is_gone(shard: SweptShard, group: SweptGroup, tp: PartitionKey, deleted: De
     return not group.offsets.in_use(tp) or shard.topic(topic) is None
 
 
-def _sweep_shard(shard: SweptShard, empty: Container[str]) -> Iterator[int]:
+def _sweep_shard(shard: SweptShard) -> Iterator[int]:
+    """Delete offsets that have expired, and groups of which nothing is left."""
     for topic in list(shard.idle.topics.values()):
         current = shard.topic(topic.name)
-        if topic.name in empty or current is None or current.topic_id != topic.topic_id:
+        if current is None or current.topic_id != topic.topic_id:
             for name in list(topic.groups):
                 shard.activate(name)
                 yield 1
         yield 1
     for name in list(shard.active):
-        while shard.alive and name in shard.active and (yield from _expire(shard, shard.active[name], empty)):
+        while shard.alive and name in shard.active and (yield from _expire(shard, shard.active[name])):
             pass
     for topic in [each for each in shard.idle.topics.values() if each.summary is None]:
         yield from map(_scan_units, topic.summarize())
 
 
-def _is_expendable(shard: SweptShard, name: str, row: Committed, empty: Container[str]) -> bool:
+def _is_expendable(shard: SweptShard, name: str, row: Committed) -> bool:
     """Whether an unused offset in the topic `name` may be deleted."""
-    if shard.settings.is_retention_set or name in empty:
+    if shard.settings.is_retention_set:
         return True
     topic = shard.topic(name)
     return topic is not None and any(row.topic_id) and row.topic_id != topic.topic_id
@@ -190,13 +168,13 @@ def _set_aside(shard: SweptShard, group: SweptGroup) -> None:
         shard.idle.add(shard.active.pop(group.name), topic_ids)
 
 
-def _expire(shard: SweptShard, group: SweptGroup, empty: Container[str]) -> Generator[int, None, bool]:
+def _expire(shard: SweptShard, group: SweptGroup) -> Generator[int, None, bool]:
     """Delete one batch of a group's expired offsets. True if there are more, and they can be deleted now."""
     yield _scan_units(group)
     if shard.active.get(group.name) is not group:
         return False
     unused = list(unused_offsets(group, shard.unused_before_ms()))
-    expired = (tp for tp in unused if _is_expendable(shard, tp[0], group.offsets[tp], empty))
+    expired = (tp for tp in unused if _is_expendable(shard, tp[0], group.offsets[tp]))
     old = list(islice(expired, MAX_DELETED_AT_ONCE))
     if not old and not group.is_deletable:
         if group.is_inactive and 0 < len(unused) == len(group.offsets):

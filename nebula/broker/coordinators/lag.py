@@ -15,7 +15,7 @@ settled and delayed jobs. A group is stalled while it has members, and its first
 """
 
 from collections import Counter, deque
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import cache
 from itertools import compress
@@ -323,16 +323,6 @@ class LagWatch:
         """The number of a topic's partitions; 0 if it does not exist."""
         topic = self._cluster.topic(name)
         return 0 if topic is None else len(topic.partitions)
-
-    async def empty_topics(self, names: Collection[str]) -> set[str] | None:
-        """The topics among `names` that do not exist, or whose leaders all report no records.
-        None if this node's cluster state may be outdated."""
-        if not await self._cluster.confirm_state():
-            return None
-        pace, counts = TimedPace(Turns(self._clock)), {name: self.partition_count(name) for name in sorted(names)}
-        positions = [("", name, index, NO_COMMIT) for name, count in counts.items() for index in range(count)]
-        empty = Counter(row.topic for row in await self._measure(positions, pace, set()) if row.start >= row.end)
-        return {name for name, count in counts.items() if empty[name] == count}
 
     async def _unstarted(self, group: AnyGroup, pace: Pace) -> list[tuple[str, int]]:
         """The partitions without an offset whose records count as the group's lag."""

@@ -12,7 +12,7 @@ from nebula.broker.disk.descriptors import Descriptors, max_open_files, max_sync
 from nebula.broker.disk.files import RealDisk, lock_directory
 from nebula.broker.disk.probe import DiskProbe
 from nebula.broker.disk.slow_syncs import SlowSyncs
-from nebula.broker.disk.space import Space
+from nebula.broker.disk.space import MIN_BALLAST_BYTES, Space
 from nebula.broker.disk.system import SYSTEM, System
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import ThreadedReactor
@@ -91,7 +91,8 @@ class DataDirectory:
         self.is_in_memory = system.is_in_memory(path)
         self.usage = self.disk.usage(path)
         """The file system's usage at the latest `tick`."""
-        self.space = Space(self.disk, path)
+        ballast = max(MIN_BALLAST_BYTES, min(self.usage.size // 8, system.max_ballast_bytes(path)))
+        self.space = Space(self.disk, path, ballast=ballast)
         try:
             self.space.begin()
         except StartRefused:
@@ -115,7 +116,7 @@ class DataDirectory:
         """Writes the files that no request waits for."""
         self.removals = FileThread(reactor, failed, system, "removals")
         """Deletes segments and logs. That can take minutes, so nothing else shares its queue."""
-        self._deleted_files = self.disk.deleted_files = DeletedFiles(reactor, system, lambda: self.space.is_scarce)
+        self._deleted_files = self.disk.deleted_files = DeletedFiles(reactor, system, lambda: self.space.full)
         self._probe = DiskProbe(reactor, self._lock.rewrite, failed, system, self.slow_syncs)
 
     @property

@@ -195,6 +195,10 @@ IN_MEMORY = 0x01021994, 0x858458F6
 """The `f_type` of tmpfs and of ramfs, whose syncs succeed and store nothing."""
 
 
+def max_ballast_bytes(path: str) -> int:
+    return 16 << 20 if is_in_memory(path) else 64 << 20
+
+
 def is_in_memory(path: str) -> bool:
     """Whether the file system of a directory loses its files at a reboot. Known only on Linux."""
     fd = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
@@ -286,6 +290,10 @@ class System(Protocol):
     def is_cached(self, fd: int, offset: int) -> bool: ...
     def drop_cached(self, fd: int) -> None: ...
     def is_in_memory(self, path: str) -> bool: ...
+
+    def max_ballast_bytes(self, path: str) -> int:
+        """The most that a data directory reserves for the time when its disk is full."""
+
     def allowed(self) -> int:
         """How many descriptors this process may have."""
 
@@ -327,6 +335,7 @@ class RealSystem:
     get_ident, start_writeback = staticmethod(threading.get_ident), staticmethod(start_writeback)
     sync_existing, write_back_existing = staticmethod(sync_existing), staticmethod(write_back_existing)
     is_cached, is_in_memory = staticmethod(is_cached), staticmethod(is_in_memory)
+    max_ballast_bytes = staticmethod(max_ballast_bytes)
     sync_in_parallel, drop_cached = staticmethod(sync_in_parallel), staticmethod(drop_cached)
 
     def runnable_seconds(self) -> float:

@@ -252,15 +252,22 @@ class ProblemKind(StrEnum):
         ),
         affects_status=False,
     )
-    RETENTION = ProblemDefinition(
-        "retention",
-        "A topic is [kept beyond its age](retention.md#topics-that-grow), which fires `NebulaTopicKeptBeyondAge`",
-        alert=None,  # it uses a metric with the size and the group
+    GROWTH = ProblemDefinition(
+        "growth",
+        "A disk [will be full](retention.md#see-what-will-happen) within 30 days, because topics grow",
+        ProblemAlert(
+            "NebulaDiskWillFill",
+            "60m",
+            "warning",
+            "The disk of {{ $labels.about }} will be full within 30 days. "
+            "`nebula doctor` names the topics that grow, and a command for each.",
+            per_node=True,
+        ),
         affects_status=False,
     )
     GROUP_MEMORY = ProblemDefinition(
         "group_memory",
-        "A node's groups use a quarter of their [memory limit](groups.md#offset-expiration)",
+        "A node's groups use half of their [memory limit](groups.md#offset-expiration)",
         ProblemAlert(
             "NebulaManyGroups",
             "10m",

@@ -6,19 +6,6 @@ from nebula.broker.health.problem_kinds import PROBLEM_DEFINITIONS, ProblemKind
 
 VerdictStatus = Literal["ok", "warn", "bad"]
 
-HoldReason = Literal["active_group", "idle_group", "dead_letters", "no_group"]
-"""Why records are kept beyond their age. If several reasons apply to a topic, the first is reported."""
-
-
-class RetentionHold(TypedDict):
-    """The records that a topic keeps beyond their age."""
-
-    reason: Annotated[HoldReason, "why they are kept"]
-    group: Annotated[str, "the group that has not finished them, if any"]
-    age_ms: Annotated[int, "the topic's `retention.ms`"]
-    bytes: Annotated[int, "their size on one replica"]
-    bytes_per_day: Annotated[int, "the growth of their partitions, measured over `age_ms`"]
-
 
 class _ProblemFields(TypedDict):
     """The fields that every problem has."""
@@ -35,7 +22,6 @@ class HealthProblem(_ProblemFields, total=False):
 
     minor: Annotated[bool, "present and true if it does not affect the cluster's status, whatever its kind"]
     fence: Annotated[bool, "present and true if a promotion has left it behind, which may be intended"]
-    hold: Annotated[RetentionHold, "the figures of a problem of the kind `retention`"]
 
 
 def health_problem(kind: ProblemKind, about: str, text: str, todo: str, bad: bool = False) -> HealthProblem:

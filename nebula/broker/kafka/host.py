@@ -15,7 +15,7 @@ from nebula.broker.control.links import Addresses, Links
 from nebula.broker.control.lost_quorum import is_quorum_lost
 from nebula.broker.control.producer_ids import ProducerIds, allocate_block
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShards
+from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShards, count_local_shards
 from nebula.broker.coordinators.group_limits import classic_limits, consumer_limits, streams_limits
 from nebula.broker.coordinators.group_topics import GroupTopics
 from nebula.broker.coordinators.share_states import ShareStates
@@ -189,6 +189,8 @@ class ServiceHost:
             consumer_limits(s),
             states,
             streams_limits(s),
+            self.memory.groups,
+            partial(count_local_shards, cluster),
         )
         self.groups = Coordinators(shards, cluster, replicas)
         cluster.listen(self.groups)

@@ -24,6 +24,7 @@ from nebula.broker.admin.jobs.discarding import JobDiscarder
 from nebula.broker.admin.jobs.reading import JobReader
 from nebula.broker.admin.partition_search import PartitionSearcher
 from nebula.broker.admin.relay import KafkaRelay
+from nebula.broker.admin.retention_preview import RetentionPreview
 from nebula.broker.admin.transactions import open_here
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.identity import Identity
@@ -77,6 +78,7 @@ class NodeParts(Protocol):
     broker: ServiceHost
     http_users: ConsoleUsers
     upkeep: Upkeep
+    retention: RetentionPreview
     gossip: GossipProtocol
     health_checks: HealthChecks
     lag: LagWatch
@@ -283,6 +285,7 @@ def console(node: NodeParts) -> Console:
         mirror_statuses=find_feature(node, mirrors).status,
         schedules=find_feature(node, schedules),
         failures=find_feature(node, failures),
+        retention=node.retention,
     )
     list_open_transactions.serve(calls, partial(open_here, broker.transactions, node.health_checks))
     counter = queues.QueueCounter(broker.shares, node.replicas, node.env.clock)

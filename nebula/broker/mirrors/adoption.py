@@ -1,7 +1,6 @@
 """Decides whether a mirror may continue a partition of an ordinary topic, as after a restore or in a switch back."""
 
 from collections.abc import Awaitable, Callable
-from functools import partial
 
 from nebula.broker.mirrors.source_logs import Diverged, read_source
 from nebula.broker.mirrors.sources import SourceClient
@@ -10,8 +9,6 @@ from nebula.broker.mirrors.types import MirrorRefused
 from nebula.broker.replicas.replica import Replica
 from nebula.client.core.consuming.offsets import EARLIEST, LATEST
 from nebula.cluster.cleaning import RetentionConfig
-from nebula.cluster.configs import effective_config
-from nebula.cluster.mirrors import PROMOTED
 from nebula.cluster.topics import Topic
 from nebula.model import Offset
 from nebula.records.batch import read_header
@@ -59,26 +56,16 @@ async def check_adoptable(
 
 async def _check_start(client: SourceClient, replica: Replica, topic: Topic, source_start: Offset, now_ms: int) -> None:
     """Check that following the source's log start deletes no record that the topic's own retention keeps.
-    A retention that nobody has set keeps old records too, unless a promoted source has since decided on them.
 
     :raises MirrorRefused: it would delete such records.
     """
-    configs = topic.configs
-    deletes = "delete" in effective_config(configs, "cleanup.policy")
-    is_limited = (
-        effective_config(configs, "retention.bytes") != "-1"
-        or effective_config(configs, "nebula.retention.consumed") == "true"
-    )
-    if source_start <= replica.log_start or (deletes and is_limited):
+    policy = RetentionConfig.of(topic.configs)
+    is_limited = policy.bytes >= 0 or policy.segments > 0 or policy.consumed
+    if source_start <= replica.log_start or (policy.delete and is_limited):
         return
     _batches, last = await read_committed(replica, source_start - 1, replica.high_watermark, max_bytes=1)
     batch = await last_committed_batch(replica, replica.log_start, last.stop)
-    retention_ms = int(effective_config(configs, "retention.ms")) if deletes else -1
-    is_kept = batch is not None and not 0 <= retention_ms <= now_ms - read_header(batch).newest_ms
-    if batch is not None and not is_kept and RetentionConfig.of(configs).by_default:
-        promoted = (await client.call(partial(client.core.admin.configs, topic.name))).get(PROMOTED)
-        is_kept = promoted is None or not promoted.value
-    if is_kept:
+    if batch is not None and not (policy.delete and 0 <= policy.ms <= now_ms - read_header(batch).newest_ms):
         assert replica.tp is not None
         raise MirrorRefused(
             f"it exists here with older records, offsets {replica.log_start} to {source_start - 1} of {replica.tp},"

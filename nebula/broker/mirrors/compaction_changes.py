@@ -12,7 +12,7 @@ from functools import partial
 from nebula.broker.mirrors.comparison import Comparison, Obstacle
 from nebula.broker.mirrors.sources import concurrently, describe_error
 from nebula.broker.mirrors.types import MirroredPartitionStatus
-from nebula.cluster.configs import effective_config
+from nebula.cluster.configs import effective_config, tombstone_ms
 from nebula.cluster.topics import Topic
 from nebula.model import GroupID, Offset, TopicPartition
 
@@ -29,7 +29,7 @@ LossState = tuple[Offset | None, int]
 def _tombstone_retention_s(configs: Mapping[str, str]) -> float | None:
     """For how long compaction keeps tombstones; None if the topic is not compacted."""
     is_compacted = "compact" in effective_config(configs, "cleanup.policy")
-    return int(effective_config(configs, "delete.retention.ms")) / 1000 if is_compacted else None
+    return tombstone_ms(configs) / 1000 if is_compacted else None
 
 
 class CompactionChanges:

@@ -32,7 +32,7 @@ from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.turns import Pace
 from nebula.broker.replicas.internal_producer import InternalProducer
 from nebula.broker.replicas.replica import Replica
-from nebula.cluster.configs import effective_config
+from nebula.cluster.configs import tombstone_ms
 from nebula.cluster.mirrors import MIRROR, NO_LOSSES, MirroredLog, MirrorLosses, ReportMirrorLoss
 from nebula.cluster.topics import Topic
 from nebula.model import InvalidBatch, NebulaError, NotLeading, Offset, Position
@@ -266,7 +266,7 @@ class PartitionCopy:
         """Keep a batch's tombstones for `delete.retention.ms` from now, which consumers and backups here rely on."""
         if not header.attributes & HORIZON:
             return header, batch
-        horizon_ms = self._clock.wall_ms() + int(effective_config(self.topic.configs, "delete.retention.ms"))
+        horizon_ms = self._clock.wall_ms() + tombstone_ms(self.topic.configs)
         later = with_later_horizon(batch, read_header(batch), horizon_ms)
         return (header, batch) if later is None else (read_header(later), bytearray(later))
 
@@ -292,7 +292,7 @@ class PartitionCopy:
         behind_ms = self._clock.wall_ms() - self._complete_ms
         if self._has_caught_up:
             behind_ms = min(behind_ms, int(self.lag_seconds * 1000))
-        return behind_ms > int(effective_config(self.topic.configs, "delete.retention.ms"))
+        return behind_ms > tombstone_ms(self.topic.configs)
 
     async def append(self, pace: Pace, producer: InternalProducer) -> None:
         """Append what `read` has kept, with fillers for the other offsets.

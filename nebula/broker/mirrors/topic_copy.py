@@ -2,10 +2,9 @@
 and compares the configs that decide what they keep and accept.
 
 A new topic gets this cluster's default replication factor. Limits of retention, cleanup, size and timestamps that it
-inherits at the source become topic configs if the defaults here differ. A `retention.ms` that nobody has set stays
-unset, or becomes -1 if this cluster sets one. Other defaults, such as compression and segment sizes, change no record,
-and are neither copied nor compared. A config that Nebula does not accept is left out, or its number becomes the nearest
-valid one.
+inherits at the source become topic configs if the defaults here differ. Other defaults, such as compression and
+segment sizes, change no record, and are neither copied nor compared. A config that Nebula does not accept is left out,
+or its number becomes the nearest valid one.
 """
 
 import re
@@ -32,7 +31,6 @@ from nebula.cluster.configs import (
     FENCED,
     FENCED_BY,
     INT64_MAX,
-    RETENTION_MS,
     BadConfig,
     described_values,
     effective_config,
@@ -126,8 +124,6 @@ def copied_configs(described: Mapping[str, Config], defaults: Mapping[str, str])
                 copied.own[key] = value
         if key in INHERITED:
             copied.decisive[key] = value
-    if RETENTION_MS not in values:
-        copied.own |= inherited_differences({}, defaults)
     return copied
 
 

@@ -1,7 +1,7 @@
 """MemoryLimits: divides the setting `max_memory` among a node's buffers and caches.
 
 They get about half of it. The other half is for the interpreter, the allocator's free blocks, and the state of
-partitions, groups and producers. That state is never refused for lack of memory: another node has accepted it already.
+partitions, groups and producers. Stored state is always loaded, because another node has accepted it already.
 `nebula.records.batch_memory` limits the size of a single batch.
 """
 
@@ -80,6 +80,11 @@ class MemoryLimits:
     def decoded_records(self) -> int:
         """For the records that become deliveries of schedules or dead letters. Each takes a few copies."""
         return self.total // 32
+
+    @property
+    def groups(self) -> int:
+        """For the groups of all shards that a node may come to lead. Beyond it, new groups are refused."""
+        return self.total // 4
 
     @property
     def compaction_keys(self) -> int:

@@ -6,7 +6,8 @@ Rules:
    that has the group's default name and has never had a record, such as one that a reader has created by subscribing.
 2. A copy that nobody has asked for is written only after the topic lists the copy's origin (`LETTER_SOURCES`).
    Reading the topic then needs the permission to read that origin too.
-3. A topic that a mirror or a restore is filling, or that is fenced, is not changed.
+3. If the topic with the default name does not allow letters, they go to `spare_letter_topic`, and the queue continues.
+4. A topic that a mirror or a restore is filling, or that is fenced, is not changed.
 """
 
 from collections.abc import Callable, Collection, Mapping
@@ -26,7 +27,14 @@ from nebula.cluster.configs import effective_config
 from nebula.cluster.shares import ShareSettings
 from nebula.cluster.topics import Topic
 from nebula.model import Offset
-from nebula.records.letters import LETTER_SOURCES, LETTER_TOPIC_CONFIGS, LETTERS_ALLOWED, letter_sources, letter_topic
+from nebula.records.letters import (
+    LETTER_SOURCES,
+    LETTER_TOPIC_CONFIGS,
+    LETTERS_ALLOWED,
+    letter_sources,
+    letter_topic,
+    spare_letter_topic,
+)
 
 APPLY_TIMEOUT_S = 2.0
 
@@ -35,6 +43,16 @@ class LetterTarget(NamedTuple):
     topic: Topic
     has_copies: bool
     """Whether the letters include their records."""
+
+
+def takes_letters(topic: Topic) -> bool:
+    return effective_config(topic.configs, LETTERS_ALLOWED) == "true"
+
+
+def default_letter_topic(group: str, cluster: ClusterView) -> str:
+    """The topic that gets a group's letters unless its configs name another (rule 3)."""
+    usual, spare = cluster.topic(letter_topic(group)), cluster.topic(spare_letter_topic(group))
+    return spare.name if usual is not None and spare is not None and not takes_letters(usual) else letter_topic(group)
 
 
 @define(eq=False, repr=False, slots=False)
@@ -48,18 +66,27 @@ class LetterTopics:
 
         :raises NebulaError: it cannot be created, does not accept letters, or the controller is unavailable.
         """
-        name = settings.dead_letter_topic
-        topic = self._cluster.topic(name) or await self._create(name)
-        if LETTERS_ALLOWED not in topic.own and name == letter_topic(group) and not await self._has_had_records(topic):
-            topic = await self._configure(topic, {**LETTER_TOPIC_CONFIGS, **topic.own}, ())
-        if effective_config(topic.configs, LETTERS_ALLOWED) != "true":
-            raise ClusterChangeRefused(f"the topic {name} does not accept dead letters: {LETTERS_ALLOWED} is not true")
+        name, spare = settings.dead_letter_topic, spare_letter_topic(group)
+        is_default = name == letter_topic(group)
+        topic = await self._provide(default_letter_topic(group, self._cluster) if is_default else name, is_default)
+        if is_default and not takes_letters(topic) and topic.name != spare:
+            topic = await self._provide(spare, is_default)
+        if not takes_letters(topic):
+            text = f"the topic {topic.name} does not accept dead letters: {LETTERS_ALLOWED} is not true"
+            raise ClusterChangeRefused(text)
         if settings.dead_letter_copies_record is not None:
             return LetterTarget(topic, settings.dead_letter_copies_record)
         origins = source.retries.topics if source.retries and source.retries.topics else (source.name,)
         if new := set(origins).difference(letter_sources(topic.own)):
             topic = await self._configure(topic, {}, new)
         return LetterTarget(topic, has_copies=True)
+
+    async def _provide(self, name: str, is_default: bool) -> Topic:
+        """Return a topic, which is created if it is missing. One with a default name is adopted by rule 1."""
+        topic = self._cluster.topic(name) or await self._create(name)
+        if is_default and LETTERS_ALLOWED not in topic.configs and not await self._has_had_records(topic):
+            return await self._configure(topic, {**LETTER_TOPIC_CONFIGS, **topic.own}, ())
+        return topic
 
     async def _create(self, name: str) -> Topic:
         if not in_force(LETTER_TOPICS, self._cluster.state.cluster_configs):

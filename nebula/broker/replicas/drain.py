@@ -30,11 +30,11 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
-from nebula.broker.disk.space import retry_if_disk_full
+from nebula.broker.disk.space import Room, retry_if_disk_full
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.memory_budget import MemoryBudget
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
-from nebula.broker.replicas.peer_disks import PeerDisks
+from nebula.broker.replicas.peer_disks import PeerDisks, is_internal
 from nebula.broker.replicas.sync_scheduler import SyncScheduler
 from nebula.model import GroupID, InvariantBroken, NebulaError, Position, Voter
 from nebula.native.boundary import DeferredEntries, JournalLease
@@ -142,6 +142,7 @@ class Drain:
             timers=environment.timers,
             logs=JournaledLogs(self._report_frames, find_chain, write_marks),
             after_syncs=lambda done: self._log_syncs.request((), 0, done),
+            is_disk_full=lambda: self.space.full,
         )
 
     def _report_frames(self) -> None:
@@ -258,13 +259,19 @@ class Drain:
         """See `space.retry_if_disk_full`."""
         return retry_if_disk_full(self.space, call, *args)
 
-    def shut(self, replica: Replica) -> bool:
-        """Whether writes to the replica's log are suspended because the disk is full.
+    def has_room(self, replica: Replica, are_records: bool, is_new: bool = False) -> bool:
+        """Whether a full disk still takes entries of a replica's log. Call it only while the disk is full.
 
         The controller's log is small, and continues while there is any space.
         Otherwise the node would miss new topics and revoked ACLs, and no topic could be deleted to free space.
+
+        :param is_new: the entries come from a client, and no leader has accepted them yet.
         """
-        return self.space.full and replica.group != CONTROLLER
+        if replica.group == CONTROLLER or not are_records:
+            return replica.group == CONTROLLER or self.space.room >= Room.MARKERS
+        return self.space.room >= (
+            Room.STATE if is_internal(replica.tp) else Room.PRODUCERS if is_new else Room.ACCEPTED
+        )
 
     def stop_replica(self, replica: Replica, error: NebulaError) -> None:
         """Stop a replica that cannot be trusted any more.

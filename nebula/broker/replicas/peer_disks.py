@@ -1,7 +1,7 @@
 """PeerDisks: which of the other nodes have full disks, as their hellos report it.
 
 A follower with a full disk still responds to heartbeats, so its leader stays in office, and would accept batches that
-cannot be committed. Producers time out and send them again, and all copies are committed when there is space.
+soon cannot be committed. Producers time out and send them again, and all copies are committed when there is space.
 """
 
 from collections.abc import Callable
@@ -11,8 +11,9 @@ from nebula.broker.replicas.appends import ReplicasUnreachable
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.broker.replicas.members import Members
 from nebula.broker.replicas.presence import Presence
+from nebula.cluster.topics import COORDINATED
 from nebula.errors.words import join_names
-from nebula.model import DiskFull, GroupID, NodeName, Voter
+from nebula.model import DiskFull, GroupID, NodeName, TopicPartition, Voter
 from nebula.raft.leader import majority_of
 
 
@@ -21,7 +22,13 @@ class LedReplica(Protocol):
 
     group: GroupID
     name: str
+    tp: TopicPartition | None
     members: Members
+
+
+def is_internal(tp: TopicPartition | None) -> bool:
+    """Whether a partition holds the state of coordinators."""
+    return tp is not None and tp.topic in COORDINATED
 
 
 class PeerDisks:
@@ -49,7 +56,7 @@ class PeerDisks:
 
     def blocking(self, replica: LedReplica, min_durable: int = 1) -> list[NodeName]:
         """The nodes whose full disks keep a leader's next batch from a majority, or from `min_durable` voters."""
-        if not self.full or replica.group == CONTROLLER:  # its log is written on a full disk too
+        if not self.full or replica.group == CONTROLLER or is_internal(replica.tp):  # a full disk takes these too
             return []
         voters = replica.members.voters
         reached = {voter.node for voter in voters if voter == self._me or self._presence.reached(voter)}

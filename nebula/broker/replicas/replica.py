@@ -51,6 +51,9 @@ from nebula.records.schedules import target_of
 from nebula.storage import NebulaLog
 from nebula.storage.disk import is_full
 
+MAX_MARKERS_BYTES = 4096
+"""A follower with a full disk takes an append up to this size into memory, because it may have only markers."""
+
 
 class ReplicaListener:
     """Receives the events of all replicas of a node, once `Replicas.listen` has registered it.
@@ -362,9 +365,9 @@ class Replica(ReplicaState):
             if type(message) is HeartbeatReply:  # a reply to the last heartbeat before the group became dormant
                 return self.raft.step(sender, message)
             self.wake()
-        if type(message) is Append and message.run.size and self._drain.shut(self):
-            # waiting for disk space would cost some MiB for each of thousands of partitions; the leader resends it
-            return
+        if self._drain.space.full and type(message) is Append and message.run.size:
+            if self.short or not self._drain.has_room(self, are_records=message.run.size > MAX_MARKERS_BYTES):
+                return  # waiting for space would cost some MiB for each of thousands of partitions; it is resent
         self.raft.step(sender, message)
         self._drain.mark(self)
 
@@ -446,10 +449,8 @@ class Replica(ReplicaState):
 
     def report_disk_full(self) -> bool:
         """Report that the disk had no space for a small file.
-        Return True if the ballast was released, so that a retry can succeed."""
-        full = self._drain.space.full
-        self._drain.space.ran_out()
-        return not full
+        Return True if a part of the ballast was released, so that a retry can succeed."""
+        return self._drain.space.ran_out()
 
     def roll(self) -> bool:
         """Begin a new segment, so that retention can delete the old one. That may free space on a full disk.
@@ -476,7 +477,8 @@ class Replica(ReplicaState):
         # A batch counts in the producer state as soon as the leader accepts it. A leader that is deposed in the same
         # reactor turn may drop it unwritten, and then no truncation of the log signals the loss.
         lost = raft.lead is None and not raft.tail.contains(self.producers.end)
-        ready = raft.ready(write=not (drain.shut(self) or self._log.is_truncating), budget=self._catch_up)
+        has_room = not drain.space.full or drain.has_room(self, raft.tail.has_pending_records)
+        ready = raft.ready(write=has_room and not self._log.is_truncating, budget=self._catch_up)
         if self._catch_up is not None:
             self._catch_up.pacer.retry_if_refused(self._resume_catch_up)
         for to, message in ready.messages:
@@ -524,7 +526,8 @@ class Replica(ReplicaState):
         except OSError as error:
             if not is_full(error):
                 raise
-            drain.space.ran_out(error)
+            if drain.space.ran_out(error):
+                drain.mark(self)
             self._driver.not_written(entries)
             entries = [entry for entry in entries if entry.end <= self.log.end()]
             if not entries:
@@ -693,8 +696,7 @@ class Appends:
             replica.wake()
             self.strict.admit(lead, replica.min_durable, replica.name)
             waiters = self.strict
-        if self._drain.shut(replica) or replica.short:  # writes that wait for disk space are not in `producers` yet
-            raise DiskFull(f"the disk of the leader of {replica.name} is full; try again later")
+        self._require_room(are_records=True)
         if self._peer_disks.full:
             self._peer_disks.require_space(replica, replica.min_durable)
         width = header.last_offset_delta + 1
@@ -718,6 +720,12 @@ class Appends:
         (self._drain.accepted if waiters is self._waiters else self._drain.mark)(replica)
         waiters.wait(end, base, done)
 
+    def _require_room(self, are_records: bool) -> None:
+        """:raises DiskFull: this node cannot write a batch. Writes that wait for space are not in `producers` yet."""
+        drain, replica = self._drain, self._replica
+        if replica.short or (drain.space.full and not drain.has_room(replica, are_records, is_new=True)):
+            raise DiskFull(f"the disk of the leader of {replica.name} is full; try again later")
+
     def end_transaction(self, batch: bytearray, done: CommitCallback) -> None:
         """Append the end of a producer's transaction (`nebula.records.control`); `done` is called at its commit.
 
@@ -729,10 +737,7 @@ class Appends:
             raise NotLeading(f"{replica.name} is not led by this node")
         if not replica.steady:
             replica.wake()
-        if self._drain.shut(replica) or replica.short:
-            raise DiskFull(f"the disk of the leader of {replica.name} is full; try again later")
-        if self._peer_disks.full:
-            self._peer_disks.require_space(replica)
+        self._require_room(are_records=False)
         header, ended = read_header(batch), read_end(batch)
         producers.state.check_end(header, ended)
         end = raft.propose(batch, 1, TRANSACTION_END)

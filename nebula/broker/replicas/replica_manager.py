@@ -13,6 +13,7 @@ from typing import Any
 from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 
+from nebula.broker.disk.space import Room
 from nebula.broker.process.memory_budget import MemoryBudget
 from nebula.broker.replicas.activity import Activity
 from nebula.broker.replicas.damaged import DamagedReplicas
@@ -20,6 +21,7 @@ from nebula.broker.replicas.drain import Drain
 from nebula.broker.replicas.early_messages import EarlyMessages
 from nebula.broker.replicas.environment import CONTROLLER, ReplicaEnvironment
 from nebula.broker.replicas.log_checkpoints import CHECKPOINT_BYTES, LogCheckpoints
+from nebula.broker.replicas.peer_disks import is_internal
 from nebula.broker.replicas.presence import Presence
 from nebula.broker.replicas.repair import Damage, Repairs, quarantine_cause
 from nebula.broker.replicas.replica import Replica, ReplicaListener
@@ -231,11 +233,12 @@ class Replicas(ReplicaListener):
         """Open a replica like `open`. If that fails, log it once and return None; the other replicas continue.
 
         A replica under repair is opened when the repair is done. On a full disk a replica waits for space.
-        No new one is created there, because the ballast's space is reserved for ballots.
+        Only those of the coordinators are created there, so that the first group can start.
         """
         if self._repairs is not None and group in self._repairs:
             return None
-        if self._drain.space.full and not self._files.exist(group, name):
+        needed = Room.STATE if is_internal(tp) else Room.PRODUCERS
+        if self._drain.space.room < needed and not self._files.exist(group, name):
             self._wait_for_space(group, name)
             return None
         try:
@@ -261,7 +264,8 @@ class Replicas(ReplicaListener):
         return replica
 
     def _wait_for_space(self, group: GroupID, name: str, error: BaseException | None = None) -> None:
-        self._drain.space.ran_out(error)  # whichever write failed, the disk must be watched for free space
+        if error is not None:
+            self._drain.space.ran_out(error)  # the disk must be watched for free space
         if not self.without_room:
             self.log.warn(
                 "{name}: no disk space for this replica's files. "

@@ -7,6 +7,6 @@ All of it runs alongside the traffic, in short steps, on its own threads.
 - `scrubber`: finds bit rot before a reader does.
 - `producer_expiry`: drops the state of inactive producers.
 - `backlogs`: measures the work that waits, and reports a backlog that grows.
-- `holds`: reports the topics that are kept beyond their age.
+- `growth`: measures how topics grow, and predicts when the disk will be full.
 - `deleted_jobs`: counts the unfinished jobs that retention deletes.
 """

@@ -34,9 +34,10 @@ from nebula.broker.process.turns import TimedPace, Turns
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.upkeep.cleaner import Cleaner, is_start_awaited
-from nebula.broker.upkeep.retention import pieces_of
+from nebula.broker.upkeep.retention import FULL_DISK_INTERVAL_S, pieces_of
 from nebula.cluster.cleaning import CompactionConfig, CompactionGain, compaction_gain, is_due
 from nebula.cluster.config_edits import CLEANER_BACKOFF, in_force
+from nebula.cluster.configs import INT64_MAX
 from nebula.cluster.producers import ProducerState
 from nebula.cluster.state import ClusterState
 from nebula.model import NodeName, Offset, TopicPartition
@@ -155,12 +156,14 @@ class CompactionPass:
         policy: CompactionConfig,
         *,
         map_bytes: int = MAP_BYTES,
+        passed: Offset = INT64_MAX,
         is_retry: bool = False,
         runner: JobRunner | None = None,
         over: Callable[[], None] = lambda: None,
     ) -> None:
         """Begin a pass over the first `count` segments that are compactable.
 
+        :param passed: the tombstones from this offset on stay for the topic's groups.
         :param is_retry: the previous pass over this log did not end.
         :param runner: see `Cleaner.work`.
         :param over: called once when the pass has ended or was given up. It must not use the log in the same call.
@@ -174,13 +177,13 @@ class CompactionPass:
         self._before = replica.log.size_bytes
         plan = self._compaction.plan(
             compactable(replica)[:count],
-            settled=replica.compacted,
+            settled=min(replica.compacted, passed),
             needed=replica.producers.state.base_offsets(),
             now_ms=now_ms,
             delete_after_ms=policy.tombstone_ms,
             ended=ended_transactions(replica, replica.compacted),
         )
-        self._plan = replace(plan, map_bytes=map_bytes)
+        self._plan = replace(plan, map_bytes=map_bytes, merge_ms=policy.merge_ms)
         self._keys: KeyMap
         self._left: Sequence[Segment] = ()
         """The segments that are still to be replaced. Only the first can have a rewritten file."""
@@ -291,6 +294,8 @@ class CompactionRounds:
     _clock: DatedClock
     _map_bytes: int = MAP_BYTES
     """The memory for the keys of the largest pass. That of the other slots shrinks with it."""
+    _passed: Callable[[Replica], Offset] = lambda _replica: INT64_MAX
+    """Returns the offset that all groups of a replica's topic are known to have passed."""
 
     def __attrs_post_init__(self) -> None:
         self._looked_at = self._clock.seconds()
@@ -308,7 +313,8 @@ class CompactionRounds:
     def tick(self) -> None:
         """Search for due logs if it is time, and begin the passes that can begin."""
         now = self._clock.seconds()
-        if not self._looking and now >= self._looked_at + min(self._backoff_s(), self._every_s):
+        interval_s = min(self._backoff_s(), FULL_DISK_INTERVAL_S if self._replicas.disk_full else math.inf)
+        if not self._looking and now >= self._looked_at + min(interval_s, self._every_s):
             self._looked_at, self._looking = now, True
             self._spawn(self._search())
         self._begin_passes()
@@ -408,6 +414,7 @@ class CompactionRounds:
         begin = partial(
             CompactionPass,
             map_bytes=map_bytes,
+            passed=self._passed(replica) if policy.awaits_groups else INT64_MAX,
             is_retry=tp in self._unfinished,
             runner=runner,
             over=partial(over.callback, None),

@@ -74,7 +74,7 @@ class DeletedJobs:
             jobs = format_count(count, "unfinished job")
             text = f"Retention on {self._node} has deleted {jobs} of share group {group} from {topic}."
             todo = (
-                f"Start more workers. To keep all waiting jobs, whatever their size, run `nebula topic alter "
-                f"{quote(topic)} -c nebula.retention.groups=true -c nebula.retention.group.bytes=-1`."
+                f"Start more workers. To delete only finished jobs, run `nebula topic alter {quote(topic)} "
+                "-c retention.ms=-1 -c retention.bytes=-1 -c nebula.retention.consumed=true`."
             )
             yield health_problem(ProblemKind.LOST_JOBS, group, text, todo)

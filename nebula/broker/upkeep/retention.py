@@ -1,11 +1,14 @@
-"""Retention: every few minutes each local replica is checked, and the logs that this node leads are trimmed.
+"""Retention: each local replica is checked, and the logs that this node leads are trimmed.
+
+That happens every few minutes, after each change of a topic's configs, and every few seconds while a disk is full.
 
 `nebula.cluster.cleaning` has the rules. A record's arrival is the time of its segment's file (`nebula.storage`). On a
 replica that was moved or rebuilt, that is the time of the copy. So the leader also uses what the other replicas have
 found in their latest check.
 """
 
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from typing import NamedTuple, Protocol
 
@@ -14,7 +17,6 @@ from twisted.internet.defer import Deferred
 from twisted.logger import Logger
 from twisted.python.failure import Failure
 
-from nebula.broker.health.problems import HoldReason, RetentionHold
 from nebula.broker.process.clock import NodeClock
 from nebula.broker.process.turns import TimedPace, Turns
 from nebula.broker.replicas.replica import Replica
@@ -22,8 +24,9 @@ from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.replicas.rounds import visit_slowly
 from nebula.broker.upkeep.cleaner import Cleaner
 from nebula.broker.upkeep.deleted_jobs import DeletedJobs, QueuePosition
-from nebula.broker.upkeep.holds import TopicHold, by_topic
 from nebula.cluster.cleaning import (
+    Arrived,
+    CompactionConfig,
     NeededOffsets,
     RetentionConfig,
     SegmentSummaries,
@@ -33,26 +36,28 @@ from nebula.cluster.cleaning import (
     new_start,
     wants_roll,
 )
+from nebula.cluster.configs import INT64_MAX
 from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.state import ClusterState
 from nebula.cluster.tiering import local_retention
 from nebula.cluster.topics import COORDINATED, Topic
-from nebula.model import TIME_UNITS_MS, GroupID, Offset, TopicPartition
-from nebula.records.letters import has_letters, is_letter_topic
+from nebula.levels import ELEVENTH
+from nebula.model import GroupID, Offset, TopicPartition
 from nebula.storage.segment import Segment
 
 CHECK_US = 40
 """The work of checking one partition."""
 MAX_MARKERS = 16
 """The batches without records that are skipped on the way to a record."""
-MAX_SEARCHED_BYTES = 4 << 20
-"""The decompressed size of a batch that is searched for dead letters."""
 MAX_FUTURE_MS = 3_600_000
 """A file's time that is further ahead than this is from a wrong clock."""
-GROUP_REASONS = "active_group", "idle_group"
+MAX_STATE_BYTES = 128 << 10
+"""On a full disk, a coordinator's log is rolled at this size, so that compaction frees the space of replaced rows."""
+FULL_DISK_INTERVAL_S = 2.0
+"""The interval between checks while a disk is full."""
 
 GroupNeedsQuery = list[tuple[int, list[str]]]
-"""Rows of an idle time and topic names. A group counts as active for that many milliseconds after its last commit."""
+"""Rows of an idle time and topic names. A group is live in a topic for that many milliseconds after a commit there."""
 
 
 class Arrival(NamedTuple):
@@ -68,8 +73,15 @@ class GroupNeeds(Protocol):
 
     def needs(self, idle_ms: int, tp: TopicPartition) -> NeededOffsets: ...
     def queues(self, tp: TopicPartition) -> Sequence[QueuePosition]: ...
-    def slowest(self, idle_ms: int, tp: TopicPartition, is_live: bool) -> str: ...
     def arrived(self, group: GroupID, age_ms: int) -> Offset: ...
+
+
+class TopicRules(NamedTuple):
+    policy: RetentionConfig
+    local: RetentionConfig | None
+    """The retention of its files, if the topic uses tiered storage."""
+    keeps_tombstones: bool
+    """Whether its groups keep its tombstones."""
 
 
 @define
@@ -77,7 +89,10 @@ class RoundResult:
     """The result of one retention check."""
 
     arrivals: list[Arrival] = Factory(list)
-    holds: dict[GroupID, TopicHold] = Factory(dict)
+    passed: dict[GroupID, Offset] = Factory(dict)
+    """For the logs whose tombstones wait for groups, the offset that all groups of the topic have passed."""
+    sizes: Counter[str] = Factory(Counter)
+    """The bytes of each topic's replicas on this node."""
 
 
 @define(eq=False, repr=False, slots=False)
@@ -94,28 +109,37 @@ class RetentionRounds:
     _consumed: Callable[[GroupNeedsQuery], Awaitable[GroupNeeds]]
     """Asks the groups' coordinators for their offsets."""
 
+    _on_sizes: Callable[[Mapping[str, int]], None] = lambda _sizes: None
+    """Gets `RoundResult.sizes` after each check."""
+    _is_disk_full: Callable[[], bool] = lambda: False
+    """Returns whether the disk of any node is full."""
+
     def __attrs_post_init__(self) -> None:
-        self._next = self._clock.seconds() + self._every_s
+        self._began_at = self._clock.seconds()
+        self._config_changes: int | None = None
+        """`TopicManager.config_changes` at the beginning of the latest check, or at the first tick."""
         self._running = False
         self.deleted_jobs = DeletedJobs(self._replicas.me.node, self._clock.seconds)
         self._latest = RoundResult()
-        self._holds: list[TopicHold] = []
 
     @property
     def arrivals(self) -> list[Arrival]:
         return self._latest.arrivals
 
-    def holds(self) -> list[TopicHold]:
-        """The topics that the latest check has kept beyond their age, the largest first."""
-        topics = self._state().topics.topics
-        return [each for each in self._holds if each[0] in topics]
+    def passed(self, replica: Replica) -> Offset:
+        """The offset before which no group needed a replica's tombstones at the latest check."""
+        is_internal = replica.tp is not None and replica.tp.topic in COORDINATED
+        return INT64_MAX if is_internal else self._latest.passed.get(replica.group, 0)
 
     def tick(self) -> None:
         """Begin a retention check if one is due and the previous one has finished."""
-        now = self._clock.seconds()
-        if self._running or now < self._next:
+        now, changes = self._clock.seconds(), self._state().topics.config_changes
+        if self._config_changes is None:
+            self._config_changes = changes
+        interval_s = min(self._every_s, FULL_DISK_INTERVAL_S) if self._is_disk_full() else self._every_s
+        if self._running or (now < self._began_at + interval_s and changes == self._config_changes):
             return
-        self._running, self._next = True, now + self._every_s
+        self._running, self._began_at, self._config_changes = True, now, changes
 
         def over(outcome: object) -> None:
             self._running = False
@@ -125,91 +149,83 @@ class RetentionRounds:
         Deferred.fromCoroutine(self._round()).addBoth(over)
 
     async def _round(self) -> None:
-        topics = TimedPace(Turns(self._clock)).through(self._state().topics.topics.values(), 10)
-        policies = {topic.name: policy_of(topic, topic.configs) async for topic in topics}
-        by_id = self._state().topics.by_id
-        local = {by_id[each].name: local_retention(by_id[each].configs) for each in self._state().tiered & by_id.keys()}
-        consumed, found = await self._consumed(self._question(policies)), RoundResult()
+        state, rules = self._state(), dict[str, TopicRules]()
+        async for topic in TimedPace(Turns(self._clock)).through(state.topics.topics.values(), 20):
+            local = local_retention(topic.configs) if topic.topic_id in state.tiered else None
+            rules[topic.name] = TopicRules(policy_of(topic, topic.configs, state), local, _keeps_tombstones(topic))
+        consumed, found = await self._consumed(self._question(rules)), RoundResult()
         async for replica in visit_slowly(self._replicas.by_name.values(), self._clock, CHECK_US):
-            if (tp := replica.tp) is not None and (policy := policies.get(tp.topic)) and self._replicas.has(replica):
-                self._cleaner.call_replica(replica, self._one, replica, policy, local.get(tp.topic), consumed, found)
-        self._latest, self._holds = found, by_topic(found.holds.values())
+            if (tp := replica.tp) is not None and tp.topic in rules and self._replicas.has(replica):
+                self._cleaner.call_replica(replica, self._one, replica, rules[tp.topic], consumed, found)
+        self._latest = found
+        self._on_sizes(found.sizes)
 
-    def _question(self, policies: dict[str, RetentionConfig]) -> GroupNeedsQuery:
-        """The topics with partitions led by this node whose retention concerns groups."""
+    def _question(self, rules: Mapping[str, TopicRules]) -> GroupNeedsQuery:
+        """The topics whose groups matter here: to the retention of a leader, or to the compaction of any replica."""
         led = {tp.topic for tp in self._replicas.leading.values()}
+        local = {tp.topic for tp in self._replicas.by_name}
         by_idle: dict[int, list[str]] = {}
-        for name, policy in policies.items():
-            if name in led and policy.asks_groups:
+        for name, (policy, _local, keeps_tombstones) in rules.items():
+            if (name in led and policy.asks_groups) or (name in local and keeps_tombstones):
                 by_idle.setdefault(policy.idle_ms, []).append(name)
         return sorted(by_idle.items())
 
-    def _one(
-        self,
-        replica: Replica,
-        policy: RetentionConfig,
-        local: RetentionConfig | None,
-        groups: GroupNeeds,
-        found: RoundResult,
-    ) -> None:
-        """Apply retention to one replica. `local` is the topic's local retention, if it uses tiered storage."""
-        tp = replica.tp
+    def _one(self, replica: Replica, rules: TopicRules, groups: GroupNeeds, found: RoundResult) -> None:
+        """Apply retention to one replica."""
+        tp, (policy, local, keeps_tombstones) = replica.tp, rules
         if tp is None or (topic := self._state().topics.topics.get(tp.topic)) is None:
             return
-        check = ReplicaCheck(replica, tp, topic, policy, self._clock)
-        if check.is_roll_due(local or policy) and replica.roll():
+        check, needs = ReplicaCheck(replica, tp, topic, policy, self._clock), groups.needs(policy.idle_ms, tp)
+        is_roll_due = check.is_roll_due(local or policy) or (self._is_disk_full() and check.roll_frees_space(needs))
+        if is_roll_due and replica.roll():
             check = ReplicaCheck(replica, tp, topic, policy, self._clock)
-        if (arrived := check.arrived()) > check.pieces[0].base:
-            found.arrivals.append(Arrival(replica.group, policy.ms, arrived))
-        if replica.serving and (plan := check.plan(groups, max(arrived, groups.arrived(replica.group, policy.ms)))):
-            if plan.start > replica.log_start:
-                self.deleted_jobs.add(tp, replica.log_start, plan.start, groups.queues(tp))
-                replica.follow_start(plan.start)
-            self._note_hold(check, plan, groups, found)
+        own = check.arrivals()
+        found.arrivals += own
+        found.sizes[tp.topic] += replica.log.size_bytes
+        if keeps_tombstones and needs.known:
+            found.passed[replica.group] = INT64_MAX if needs.every is None else needs.every
+
+        def arrived(age_ms: int) -> Offset:
+            return max(latest_arrival(own, age_ms), groups.arrived(replica.group, age_ms))
+
+        if replica.serving and (plan := check.plan(groups, arrived)) and plan.start > replica.log_start:
+            self.deleted_jobs.add(tp, replica.log_start, plan.start, groups.queues(tp))
+            replica.follow_start(plan.start)
         if replica.serving and replica.tier is not None and local is not None:
             replica.tier.release_local(check.local_start(local))
         self._cleaner.move(replica)
 
-    def _note_hold(self, check: ReplicaCheck, plan: RetentionPlan, groups: GroupNeeds, found: RoundResult) -> None:
-        """Note the expired records that stay."""
-        replica, tp, policy, segments, needs = check.replica, check.tp, check.policy, plan.segments, plan.needs
-        if plan.start >= (expired_end := segments[plan.expired].base):
-            return
-        if not needs.known:
-            if replica.group in self._latest.holds:
-                found.holds[replica.group] = self._latest.holds[replica.group]
-            return
-        is_live = needs.live is not None and _next_record(replica, needs.live, expired_end) < expired_end
-        reason: HoldReason = "active_group" if is_live or not policy.by_default else "idle_group"
-        if reason == "idle_group" and (plan.keeps_letters or needs.every is None):
-            reason = "dead_letters" if plan.keeps_letters else "no_group"
-        hold = RetentionHold(
-            reason=reason,
-            group=groups.slowest(policy.idle_ms, tp, reason == "active_group") if reason in GROUP_REASONS else "",
-            age_ms=policy.ms,
-            bytes=sum(segments.sizes[segments.count_before(plan.start) : plan.expired]),
-            bytes_per_day=sum(segments.sizes[plan.expired :]) * TIME_UNITS_MS["d"] // max(1, policy.ms),
-        )
-        found.holds[replica.group] = tp.topic, hold
+
+def _keeps_tombstones(topic: Topic) -> bool:
+    """Whether the topic's groups keep its tombstones."""
+    if topic.name in COORDINATED or "compact" not in topic.configs.get("cleanup.policy", ""):
+        return False
+    return CompactionConfig.of(topic.configs).awaits_groups
 
 
-def policy_of(topic: Topic, configs: Mapping[str, str]) -> RetentionConfig:
+def policy_of(topic: Topic, configs: Mapping[str, str], state: ClusterState) -> RetentionConfig:
     """The retention of a topic that has these configs."""
     policy = RetentionConfig.of(configs)
+    if not state.finalized(ELEVENTH):  # 0.8.0 lets groups delay a deletion for ever, and its records must stay
+        policy = policy._replace(delay_ms=-1)
     # The coordinators decide what expires in their topics, and a mirror's log start follows its source's.
     return policy._replace(delete=False) if topic.name in COORDINATED or MIRROR in topic.own else policy
+
+
+def latest_arrival(arrivals: Iterable[Arrival], age_ms: int) -> Offset:
+    """The offset before which some replica of a partition has had the records for longer than `age_ms`."""
+    return max((each.offset for each in arrivals if each.age_ms >= age_ms), default=0)
 
 
 class RetentionPlan(NamedTuple):
     """The decision of a partition's leader."""
 
     start: Offset
-    segments: SegmentSummaries
-    """The segments of the partition, including those that are only in the bucket."""
-    expired: int
-    """How many of them are beyond the age limit."""
-    needs: NeededOffsets
-    keeps_letters: bool
+    """The new log start."""
+    without_live: Offset
+    """The new log start if no live group delayed the limits."""
+    without_any: Offset
+    """The new log start by `nebula.retention.consumed`, if all groups had passed all records."""
 
 
 class ReplicaCheck:
@@ -232,42 +248,77 @@ class ReplicaCheck:
         opened_ms = replica.log.ages.arrival_ms(len(pieces) - 2) + self._slow_ms if len(pieces) > 1 else 0
         return opened_ms > now_ms + MAX_FUTURE_MS or wants_roll(*facts, min(now_ms, opened_ms))
 
+    def roll_frees_space(self, needs: NeededOffsets) -> bool:
+        """Whether the records of the active segment stay only because it is the active one."""
+        policy, active = self.policy, self.pieces[-1]
+        if self._topic.name in COORDINATED:
+            return active.size > MAX_STATE_BYTES
+        if not (policy.delete and policy.consumed) or policy.consumed_ms or needs.every is None or active.newest_ms < 0:
+            return False
+        return _next_record(self.replica, needs.every, active.end) >= active.end
+
     def assume_roll(self) -> None:
         """Continue as if the active segment had been rolled."""
         end = self.pieces[-1].end
         self.pieces = SegmentSummaries.of([*self.pieces, SegmentSummary(end, end, 0, -1)])
 
-    def arrived(self) -> Offset:
-        """The offset before which this replica has had the records for longer than the age limit."""
-        count = count_expired(self.pieces, self._now_ms, self.policy)
-        count = count_arrived(count, self.replica.log.ages.arrival_ms, self._now_ms - self.policy.ms - self._slow_ms)
-        return min(self.replica.high_watermark, self.pieces[count].base)
+    def arrivals(self) -> list[Arrival]:
+        """For each age that the rules ask about, the records that this replica has had for longer, if there are any."""
+        replica, found = self.replica, []
+        for age_ms in sorted(self.policy.ages_ms):
+            count = count_expired(self.pieces, self._now_ms, age_ms)
+            if count := count_arrived(count, replica.log.ages.arrival_ms, self._now_ms - age_ms - self._slow_ms):
+                found.append(Arrival(replica.group, age_ms, min(replica.high_watermark, self.pieces[count].base)))
+        return found
 
-    def plan(self, groups: GroupNeeds, arrived: Offset) -> RetentionPlan | None:
+    def plan(self, groups: GroupNeeds, arrived: Arrived) -> RetentionPlan | None:
         """Decide where a leader's log shall begin. None while the content of the bucket is unknown.
 
-        :param arrived: the largest result of `arrived` among the replicas.
+        :param arrived: evaluates the `arrivals` of all replicas.
         """
         replica, tp, topic, policy, high = self.replica, self.tp, self._topic, self.policy, self.replica.high_watermark
+        if not policy.asks_groups:
+            return RetentionPlan(*[replica.log_start] * 3)
+        if (segments := self._all_segments()) is None:
+            return None
+
+        def start(rules: RetentionConfig, needs: NeededOffsets) -> Offset:
+            local = self.pieces[0].base  # the timestamps decide alone for what is only in the bucket
+            offset = new_start(segments, high, self._now_ms, rules, needs, lambda age_ms: max(local, arrived(age_ms)))
+            return max(replica.log_start, offset)
+
+        without_live = start(policy, NeededOffsets(True))
+        without_any = start(policy, NeededOffsets(True, 0, high)) if policy.consumed else replica.log_start
+        known, live, every = groups.needs(policy.idle_ms, tp)
+        if topic.retries is not None and all(each.group != topic.retries.group for each in groups.queues(tp)):
+            begins = topic.retries.start_of(tp.partition)  # earlier retries were discarded with their group
+            every = begins if every is None else min(begins, every)
+        if max(without_live, without_any) == replica.log_start:
+            return RetentionPlan(*[replica.log_start] * 3)
+        live = None if live is None else _next_record(replica, live, without_live)
+        every = None if every is None else _next_record(replica, every, without_any)
+        return RetentionPlan(start(policy, NeededOffsets(known, live, every)), without_live, without_any)
+
+    def _all_segments(self) -> SegmentSummaries | None:
+        """The segments of the partition, including those that are only in the bucket; None while these are unknown."""
+        replica = self.replica
         cold = replica.tier.summaries() if replica.tier is not None else None
         if (cold := cold if replica.has_cold_records else []) is None:
             return None
-        segments = SegmentSummaries.of([*cold, *self.pieces] if cold else self.pieces)
-        needs = groups.needs(policy.idle_ms, tp)
-        expired = count_expired(segments, self._now_ms, policy, min(arrived, high))
-        expired_end = segments[expired].base
-        if topic.retries is not None and all(each.group != topic.retries.group for each in groups.queues(tp)):
-            begins = topic.retries.start_of(tp.partition)  # earlier retries were discarded with their group
-            needs = needs._replace(every=begins if needs.every is None else min(begins, needs.every))
-        keeps_letters = False
-        if policy.by_default and expired_end > replica.log_start:
-            finished = _next_record(replica, needs.every, expired_end) if needs.every is not None else 0
-            deleted_end = segments[min(expired, segments.count_before(finished))].base
-            keeps_letters = _has_letters(replica, topic, deleted_end)
-            if needs.every is not None and not (keeps_letters and policy.consumed):
-                needs = needs._replace(every=0 if keeps_letters else finished)
-        start = max(replica.log_start, new_start(segments, high, self._now_ms, policy, needs, arrived))
-        return RetentionPlan(start, segments, expired, needs, keeps_letters)
+        return SegmentSummaries.of([*cold, *self.pieces] if cold else self.pieces)
+
+    def oldest_ms(self) -> int | None:
+        """The time of the first batch with records, or of the first such segment if that batch is not near the local
+        start. -1 if there is no record, and None while the content of the bucket is unknown."""
+        replica, start = self.replica, self.replica.log_start
+        if (segments := self._all_segments()) is None:
+            return None
+        if not replica.has_cold_records:
+            if (start := _next_record(replica, start, replica.high_watermark)) >= replica.high_watermark:
+                return -1
+            if (header := next(replica.log.headers_from(start))).count and not header.is_control:
+                return header.newest_ms
+        return next((each for each in segments.times_ms[segments.count_before(start) :] if each >= 0), -1)
 
     def local_start(self, local: RetentionConfig) -> Offset:
         """The offset before which a tiered topic's files may be deleted, by its local retention."""
@@ -289,16 +340,6 @@ def _next_record(replica: Replica, offset: Offset, limit: Offset) -> Offset:
                 break
             offset = max(offset, header.end_offset)
     return offset
-
-
-def _has_letters(replica: Replica, topic: Topic, end: Offset) -> bool:
-    """Whether a partition holds dead letters: by its topic, or by the first or the last local batch before `end`."""
-    if is_letter_topic(topic.name, topic.configs):
-        return True
-    first = replica.local_start
-    offsets = (_next_record(replica, first, end), end - 1) if first < end else ()
-    batches = (batch for offset in offsets for batch in replica.log.read_records_at(offset, 1, replica.high_watermark))
-    return any(has_letters(batch, MAX_SEARCHED_BYTES) for batch in batches)
 
 
 def pieces_of(replica: Replica, rows: Sequence[Segment] | None = None, slow_ms: int = 0) -> SegmentSummaries:

@@ -1,7 +1,7 @@
 """Assembles the background maintenance of a node's logs. The node and the simulator both use it."""
 
+import math
 from collections.abc import Awaitable, Callable, Iterator
-from itertools import starmap
 
 from nebula.broker.health.problems import HealthProblem
 from nebula.broker.process.clock import NodeClock
@@ -13,7 +13,7 @@ from nebula.broker.replicas.replica import Replica
 from nebula.broker.upkeep.backlogs import Backlogs
 from nebula.broker.upkeep.cleaner import Cleaner
 from nebula.broker.upkeep.compaction import CompactionRounds
-from nebula.broker.upkeep.holds import hold_problem, hold_samples
+from nebula.broker.upkeep.growth import DiskGrowth
 from nebula.broker.upkeep.producer_expiry import ProducerExpiry
 from nebula.broker.upkeep.retention import GroupNeeds, GroupNeedsQuery, RetentionRounds
 from nebula.broker.upkeep.scrubber import ROUND_S, Scrubber
@@ -35,6 +35,7 @@ class Upkeep:
         consumed: Callable[[GroupNeedsQuery], Awaitable[GroupNeeds]],
         queued_files: Callable[[], int] = lambda: 0,
         memory: MemoryLimits | None = None,
+        free: Callable[[], float] = lambda: math.inf,
     ) -> None:
         """Create the parts.
 
@@ -42,15 +43,28 @@ class Upkeep:
         :param state: returns the cluster's state.
         :param consumed: asks the group coordinators which records their groups still need.
         :param queued_files: counts the tasks of the thread that writes small files.
+        :param free: returns the bytes that the disk still has for records.
         """
         replicas, call_replica = host.replicas, host.drain.call_replica
         self._replicas = replicas
         self._clock = clock
         self._state = state
         self.cleaner = Cleaner(jobs, call_replica, replicas.has)
-        self.retention = RetentionRounds(every_s, state, replicas, self.cleaner, clock, consumed)
+        self._growth = DiskGrowth(replicas.me.node, clock.seconds, state, free)
+        self.retention = RetentionRounds(
+            every_s,
+            state,
+            replicas,
+            self.cleaner,
+            clock,
+            consumed,
+            self._growth.add,
+            lambda: replicas.disk_full or bool(host.drain.peer_disks.full),
+        )
         map_bytes = min(MAP_BYTES, (memory or MemoryLimits()).compaction_keys)
-        self.compaction = CompactionRounds(every_s, state, replicas.me.node, replicas, self.cleaner, clock, map_bytes)
+        self.compaction = CompactionRounds(
+            every_s, state, replicas.me.node, replicas, self.cleaner, clock, map_bytes, self.retention.passed
+        )
         self._scrubber = Scrubber(jobs, replicas.groups.values, call_replica, min(every_s, ROUND_S))
         self._producers = ProducerExpiry(clock)
         self._queued_files = queued_files
@@ -76,13 +90,13 @@ class Upkeep:
     def samples(self) -> Iterator[Sample]:
         yield "nebula_scrubbed_bytes", (), self._scrubber.checked_bytes
         yield from self.retention.deleted_jobs.samples()
-        yield from hold_samples(self.retention.holds())
+        yield from self._growth.samples()
         yield from self.backlogs.samples()
 
     def problems(self) -> Iterator[HealthProblem]:
         yield from self.retention.deleted_jobs.problems()
         yield from self.backlogs.problems()
-        yield from starmap(hold_problem, self.retention.holds())
+        yield from self._growth.problems()
 
     def _backlog_sizes(self) -> dict[str, int]:
         replicas, segments = self._replicas.removal.backlog

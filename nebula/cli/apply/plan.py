@@ -120,7 +120,7 @@ class Planner:
             before = state.inherited | topic.configs
             after = self._inherited | self._final_configs(name, topic)
             alone = state.inherited | self._final_configs(name, topic)
-            if deletion_warning(alone, after) and (warning := deletion_warning(before, after, topic=name)):
+            if deletion_warning(alone, after) and (warning := deletion_warning(before, after)):
                 affected.setdefault(warning, []).append(name)
         deletes = [f"In {_some(names)}: {warning}" for warning, names in affected.items()]
         if int(in_force(GRACE_PERIOD, self._defaults)) < int(in_force(GRACE_PERIOD, state.defaults)):
@@ -190,7 +190,7 @@ class Planner:
             warnings.append("The topic is no longer protected from deletion.")
         if MIRROR in topic.configs:
             warnings.append("The topic is a mirror, and gets most configs from its source again.")
-        detail, deletes = _describe_edits(topic.configs, edits), deletion_warning(before, after, topic=name) or ""
+        detail, deletes = _describe_edits(topic.configs, edits), deletion_warning(before, after) or ""
         yield ClusterChange(step, "alter", "topic", name, detail, path, edits, deletes, " ".join(warnings))
 
     def groups(self) -> Iterator[ClusterChange]:
@@ -280,7 +280,8 @@ def _topic_configs_of_workers(name: str, now: Configs) -> dict[str, str]:
     """The configs with which workers create a dead letter topic or a retry topic, as far as the topic has them."""
     size = {key: value for key, value in now.items() if key == "max.message.bytes"}
     if is_letter_topic(name, now):
-        return size | {key: value for key, value in LETTER_TOPIC_CONFIGS.items() if now.get(key) == value}
+        made = LETTER_TOPIC_CONFIGS | {"retention.ms": "-1"}  # as with Kafka, and up to 0.8.0
+        return size | {key: value for key, value in made.items() if now.get(key) == value}
     owner = {key: value for key, value in now.items() if key == GROUP_CONFIG or RETRY_TOPIC_CONFIGS.get(key) == value}
     return size | owner if name.startswith(RETRY_PREFIX) else {}
 

@@ -22,11 +22,12 @@ from nebula.cli.terminal import TERMINAL
 from nebula.errors.client import InvalidRequest
 from nebula.operations import report_paths
 from nebula.operations.core_calls import run_with_core
-from nebula.operations.groups import list_groups
+from nebula.operations.groups import idle_groups, list_groups
 from nebula.operations.reports import fetch_report_rows
 from nebula.wire.errors import POLICY_VIOLATION
 
 if TYPE_CHECKING:
+    from nebula.broker.admin.plans import Apply
     from nebula.client import GroupReset, NebulaClient
 
 WATCH_S = 2.0
@@ -411,30 +412,54 @@ def _effects(name: str, reset: GroupReset, is_done: bool, has_retries: bool) -> 
 
 
 @click.command()
-@click.argument("name", shell_complete=names.groups)
-@click.option("--yes", is_flag=True, help="Delete the group. Without --yes, only show what would be deleted.")
+@click.argument("groups", metavar="[NAME]...", nargs=-1, shell_complete=names.groups)
+@click.option("--idle", metavar="TIME", help="Delete all groups without a member or a commit for so long, such as 30d.")
+@click.option("-t", "--topic", shell_complete=names.topics, help="Delete only the offsets in this topic.")
+@click.option("--yes", is_flag=True, help="Delete the groups. Without --yes, only show what would be deleted.")
 @brokers_option
-def delete(name: str, yes: bool, brokers: BrokerList) -> None:
-    """Delete the group NAME and its committed offsets. Stop its members first.
-    A queue's waiting retries become dead letters."""
-    from nebula.broker.admin.plans import plan_group_deletion
+def delete(groups: tuple[str, ...], idle: str | None, topic: str | None, yes: bool, brokers: BrokerList) -> None:
+    """Delete groups and their committed offsets. Stop their members first.
 
+    A queue's waiting retries become dead letters. The command also counts the records that only these groups keep from
+    being deleted by retention. With --topic, the members of a consumer group may go on reading other topics.
+    """
+    from nebula.broker.admin.plans import plan_group_deletion, warn_of_release
+    from nebula.client.core.consuming.starts import duration_ms
+
+    if bool(groups) == (idle is not None):
+        raise click.UsageError("name the groups, or give --idle")
+    if (idle_ms := None if idle is None else duration_ms(idle)) is None and idle is not None:
+        raise click.UsageError(f"{idle!r} is not a duration such as 12h or 30d")
     with connect(brokers) as client:
-        partitions, retries, apply = run_with_core(client, partial(plan_group_deletion, name))
-        try:
+        chosen = groups if idle_ms is None else idle_groups(client, round(idle_ms), topic)
+        plans = {name: run_with_core(client, partial(plan_group_deletion, name, topic=topic)) for name in chosen}
+        warning = run_with_core(client, partial(warn_of_release, {name: plan[0] for name, plan in plans.items()}))
+        for name, (partitions, retries, apply) in plans.items():
             if yes:
-                run_with_core(client, lambda _core, deadline: apply(deadline))
-        except InvalidRequest as refused:
-            if not retries or refused.kafka_code != POLICY_VIOLATION:
-                raise
-            raise click.ClickException(  # the response has no message
-                f"{printable(name)} is not deleted, because its waiting retries cannot become dead letters. Check its "
-                "dead letter topic, or delete them with `nebula job discard`"
-            ) from None
-    if retries:
-        click.echo(_discards(retries, yes), err=True)
-    what = f"group {printable(name)} with offsets of {format_count(partitions, 'partition')}"
-    click.echo(f"deleted {what}" if yes else f"would delete {what}; add --yes to do it", err=True)
+                _apply_deletion(client, name, retries, apply)
+            if retries:
+                click.echo(_discards(retries, yes), err=True)
+            count = format_count(len(partitions), "partition")
+            what = f"group {printable(name)} with offsets of {count}"
+            what = what if topic is None else f"the offsets of group {printable(name)} in {count} of {topic}"
+            is_last = name == next(reversed(plans))
+            if is_last and warning:
+                click.echo(f"warning: {warning}", err=True)
+            click.echo(f"deleted {what}" if yes else f"would delete {what}{'; add --yes to do it' * is_last}", err=True)
+    if not plans:
+        click.echo(f"no group{f' of {topic}' if topic else ''} has been idle for {idle}", err=True)
+
+
+def _apply_deletion(client: NebulaClient, name: str, retries: int, apply: Apply) -> None:
+    try:
+        run_with_core(client, lambda _core, deadline: apply(deadline))
+    except InvalidRequest as refused:
+        if not retries or refused.kafka_code != POLICY_VIOLATION:
+            raise
+        raise click.ClickException(  # the response has no message
+            f"{printable(name)} is not deleted, because its waiting retries cannot become dead letters. Check its "
+            "dead letter topic, or delete them with `nebula job discard`"
+        ) from None
 
 
 @click.command("remove-member")

@@ -14,7 +14,6 @@ from nebula.cli.cluster import BrokerList, brokers_option, connect, parse_partit
 from nebula.cli.commands.jobs import all_groups_option
 from nebula.cli.commands.schedules import pending_counts
 from nebula.cli.commands.tier import COLUMNS, tier_columns
-from nebula.cli.doctor.retention_holds import retention_hold
 from nebula.cli.health import node_names, note_missing_offsets, out_of_sync, with_reported_isr
 from nebula.cli.output import format_count, output_option, printable, show, show_one
 from nebula.cli.running import FAILED, UNHEALTHY
@@ -29,7 +28,13 @@ from nebula.operations import report_paths
 from nebula.operations.core_calls import run_with_core
 from nebula.operations.nodes import list_nodes
 from nebula.operations.reports import fetch_report_rows
-from nebula.operations.topic_changes import has_records, plan_config_change, plan_more_partitions
+from nebula.operations.topic_changes import (
+    has_records,
+    plan_config_change,
+    plan_more_partitions,
+    retention_rule,
+    retention_status,
+)
 from nebula.operations.topics import (
     cancel_moves,
     find_lost_partitions,
@@ -38,7 +43,7 @@ from nebula.operations.topics import (
 )
 
 if TYPE_CHECKING:
-    from nebula.broker.admin.responses.topics import TopicRow
+    from nebula.broker.admin.responses.topics import RetentionStatus, TopicRow
     from nebula.client import Config, NebulaClient, TopicInfo
 
 CONFIG = click.option(
@@ -90,13 +95,17 @@ def create(
             if not if_not_exists:
                 raise
             outcome = f"{name} already exists, and was not changed"
-        info = client.describe_topic(name, offsets=False)
+        info, rule = client.describe_topic(name, offsets=False), ""
+        with suppress(NotAuthorised):
+            rule = retention_rule(name, client.topic_configs(name))
     first = info.partitions[0]
     click.echo(
         f"{outcome}: {format_count(len(info.partitions), 'partition')} on "
         f"{format_count(len(first.replicas), 'node')} each",
         err=True,
     )
+    if rule:
+        click.echo(rule, err=True)
 
 
 @click.command("list")
@@ -165,7 +174,7 @@ def _topic_row(info: TopicInfo, report: Mapping[str, Any]) -> dict[str, Any]:
 @output_option
 def describe(name: str, with_configs: bool, brokers: BrokerList, output: str) -> int:
     """Show the leader, term, replicas and offsets of each partition of NAME.
-    Exits with status 10 if a partition has no leader.
+    Then say what will happen to its records. Exits with status 10 if a partition has no leader.
 
     A tiered topic also shows the first offset on the leader's disk, the end of the uploaded offsets,
     and the bytes in the bucket. These require permission to describe the cluster's configs.
@@ -194,7 +203,7 @@ def describe(name: str, with_configs: bool, brokers: BrokerList, output: str) ->
         (info,) = with_reported_isr(client, [client.describe_topic(name)], name_of)
         configs = client.topic_configs(name)
         overrides = [f"{config.name}={config.value}" for config in configs.values() if not config.default]
-        tiers, hold = _tier_rows(client, info, configs), retention_hold(client, name)
+        tiers, status = _tier_rows(client, info, configs), retention_status(client, name)
     nodes, count_column = (name_of, LIST_HEADINGS["records"]) if output == "table" else ({}, "records")
     show(
         [
@@ -217,8 +226,7 @@ def describe(name: str, with_configs: bool, brokers: BrokerList, output: str) ->
     note_missing_offsets(name, (each for each in info.partitions if only_partition in (None, each.partition)))
     if overrides:
         click.echo(f"overridden for this topic: {', '.join(sorted(overrides))}", err=True)
-    if hold is not None:
-        click.echo(f"{hold.text} {hold.do}", err=True)
+    click.echo(status["text"] if status else retention_rule(name, configs), err=True)
     return UNHEALTHY if any(each.leader < 0 for each in info.partitions) else 0
 
 
@@ -266,8 +274,8 @@ def alter(
             raise click.ClickException(f"nothing was changed; add --yes to change {name}")
         if changes:
             client.alter_topic_configs(name, changes)
-            if lowered_limits(change.before, change.after) and (hold := retention_hold(client, name, change.after)):
-                click.echo(f"{hold.text} {hold.do}", err=True)
+            if lowered_limits(change.before, change.after) and (status := retention_status(client, name)):
+                _note_delay(status)
         if partitions == count:  # Kafka's protocol refuses the present count
             click.echo(f"{name} already has {format_count(count, 'partition')}", err=True)
             if not changes:
@@ -275,6 +283,12 @@ def alter(
         elif partitions is not None:
             client.add_partitions(name, partitions)
     click.echo(f"changed {name}", err=True)
+
+
+def _note_delay(status: RetentionStatus) -> None:
+    if status["delayed_by"] or status["other_groups"]:
+        advice = "To delete those records at once, set nebula.retention.groups=false."
+        click.echo(f"{status['text']} {advice}", err=True)
 
 
 def _configs_to_change(client: NebulaClient, name: str, unset: Collection[str], is_needed: bool) -> dict[str, Config]:

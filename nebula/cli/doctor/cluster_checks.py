@@ -9,9 +9,9 @@ from nebula.broker.admin.node_plans import NamedNode
 from nebula.broker.health.problem_kinds import ProblemKind
 from nebula.cli.doctor.failures import failure_findings
 from nebula.cli.doctor.findings import Finding
+from nebula.cli.doctor.largest_topics import largest_topic_findings
 from nebula.cli.doctor.node_checks import node_findings
 from nebula.cli.doctor.restricted_queues import restriction_findings
-from nebula.cli.doctor.retention_holds import largest_holds
 from nebula.cli.doctor.security import security_finding
 from nebula.cli.output import format_count
 from nebula.cli.terminal import TERMINAL
@@ -76,7 +76,7 @@ def cluster_findings(
     yield from _group_findings(client, reporter_id(report) or None)
     is_filling = any(each["kind"] == ProblemKind.DISK for each in report.get("troubles", ()))
     if is_filling or any(node.get("disk_full") for node in report["nodes"]):
-        yield from largest_holds(client)
+        yield from largest_topic_findings(client)
     yield from restriction_findings(client, reporter_id(report) or None)
     yield from failure_findings(client, reporter_id(report) or None)
     yield from _placement_findings(client, report["nodes"])

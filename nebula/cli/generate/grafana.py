@@ -134,11 +134,9 @@ ROWS = (WELL, PanelRow("Produce and fetch", (
         (f"sum by (group, topic) (nebula_group_deleted_jobs_total{{{GROUP},{TOPIC}}}) or on () vector(0)",
          "{{group}} {{topic}}"),
     ), "Unfinished jobs that retention has deleted since the nodes started."),
-    Panel("Kept beyond retention", "bytes", (
-        (f"sum by (topic) (nebula_retention_held_bytes{{{TOPIC}}}) or on () vector(0)", "{{topic}}"),
-        (f"sum by (topic) (nebula_retention_growth_bytes_per_day{{{TOPIC}}}) or on () vector(0)",
-         "{{topic}}, growth per day"),
-    ), "Records that are older than retention.ms, and stay because they are unread."),
+    Panel("Growth per day", "bytes", (
+        (f"sum by (topic) (nebula_topic_growth_bytes_per_day{{{TOPIC}}}) or on () vector(0)", "{{topic}}"),
+    ), "The growth of all replicas: the smaller one of the last two days."),
 )), PanelRow("Replication", (
     Panel("Leader changes", "cps", ((_rate("nebula_raft_elections_total", "instance"), "{{instance}}"),),
           "As observed by each node. "
@@ -215,6 +213,7 @@ ROWS = (WELL, PanelRow("Produce and fetch", (
           "Total size of the segments of all replicas."),
     Panel("Full disks and corrupt replicas by node", "short", (
         (f"nebula_disk_full{{{NODE}}}", "full: {{instance}}"),
+        (f"nebula_disk_full_seconds{{{NODE}}} / 86400", "days until it is full: {{instance}}"),
         (f"nebula_log_damaged{{{NODE}}}", "corrupt replicas: {{instance}}"),
     ), "Both should be zero."),
     Panel("Background backlogs", "short", (

@@ -127,21 +127,6 @@ METRIC_ALERTS: dict[ProblemKind | None, list[AlertRule]] = {
             "{{ $value }} jobs of the group {{ $labels.group }} are waiting for a retry. Read the logs of its workers.",
         ),
     ],
-    ProblemKind.RETENTION: [
-        AlertRule(
-            "NebulaTopicKeptBeyondAge",
-            "sum by (job, cluster, topic, group, reason) (nebula_retention_held_bytes) > 0",
-            "15m",
-            "warning",
-            "The topic {{ $labels.topic }} keeps {{ $value | humanize1024 }}B beyond its retention time, "
-            "{{ if $labels.group }}for the group {{ $labels.group }}"
-            '{{ else if eq $labels.reason "dead_letters" }}because it has dead letters'
-            "{{ else }}because no group reads it{{ end }}. "
-            "To delete such records unread, run `nebula topic alter {{ $labels.topic }} -c "
-            '{{ if eq $labels.reason "active_group" }}nebula.retention.groups=false'
-            "{{ else }}retention.ms=7d{{ end }}`.",
-        ),
-    ],
     ProblemKind.TURN: [
         AlertRule(
             "NebulaBitRot",
@@ -196,9 +181,11 @@ DESCRIPTIONS = {
     ' and nebula_group_stalled_seconds > 300" $labels.job $labels.cluster'
     " $labels.group $labels.topic | query }}"
     ' In partition {{ .Labels.partition }}, the next record is at offset {{ printf "%.0f" .Value }}.{{ end }}',
-    "NebulaTopicKeptBeyondAge": '{{ range printf "sum(nebula_retention_growth_bytes_per_day{job=%q,cluster=%q,'
-    'topic=%q})" $labels.job $labels.cluster $labels.topic | query }}'
-    "It grows by {{ .Value | humanize1024 }}B a day.{{ end }}",
+    "NebulaDiskWillFill": '{{ range printf "nebula_disk_full_seconds{job=%q,instance=%q}" $labels.job $labels.instance'
+    " | query }}It will be full in {{ .Value | humanizeDuration }}.{{ end }}"
+    '{{ range printf "topk(3, nebula_topic_growth_bytes_per_day{job=%q,instance=%q})" $labels.job $labels.instance'
+    " | query }} The topic {{ .Labels.topic }} grows by {{ .Value | humanize1024 }}B a day;"
+    " `nebula topic alter {{ .Labels.topic }} -c retention.ms=AGE` limits it.{{ end }}",
 }
 """Templates with the figures of some alerts."""
 

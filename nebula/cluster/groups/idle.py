@@ -1,4 +1,4 @@
-"""Idle groups: those without members whose offsets are kept only because their topics have records.
+"""Idle groups: those without members whose offsets have long been unused.
 
 There may be hundreds of thousands, so periodic work must not visit them. They are listed by topic, and each topic has a
 summary of their positions. A group stops being idle as soon as anything about it is written.
@@ -6,7 +6,7 @@ summary of their positions. A group stops being idle as soon as anything about i
 
 from collections.abc import Iterator
 
-from nebula.cluster.groups.offsets import Holder, OffsetsOwner
+from nebula.cluster.groups.offsets import GroupPosition, OffsetsOwner
 
 
 class IdleSummary:
@@ -14,10 +14,12 @@ class IdleSummary:
 
     def __init__(self, topic: str, first: OffsetsOwner) -> None:
         self._topic = topic
-        self._lacking = Holder(0, first.name)
+        self._lacking = GroupPosition(0, first.name)
         """The floor of the partitions in which the first group has no offset."""
         self._floors = {
-            index: Holder(row.offset, first.name) for (name, index), row in first.offsets.items() if name == topic
+            index: GroupPosition(row.offset, first.name)
+            for (name, index), row in first.offsets.items()
+            if name == topic
         }
         self.newest_ms = 0
         """The time of the latest commit."""
@@ -26,10 +28,10 @@ class IdleSummary:
     def add(self, group: OffsetsOwner) -> None:
         for index, floor in self._floors.items():
             row = group.offsets.get((self._topic, index))
-            self._floors[index] = min(floor, Holder(row.offset if row is not None else 0, group.name))
+            self._floors[index] = min(floor, GroupPosition(row.offset if row is not None else 0, group.name))
             self.newest_ms = max(self.newest_ms, row.time_ms if row is not None else 0)
 
-    def floor(self, partition: int) -> Holder:
+    def floor(self, partition: int) -> GroupPosition:
         return self._floors.get(partition, self._lacking)
 
     def holders(self) -> set[str]:

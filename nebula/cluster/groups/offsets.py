@@ -217,7 +217,7 @@ class OffsetLimits:
     retention_ms: int = 7 * 24 * 3_600_000
     """offsets.retention.minutes: how long offsets are kept after the last member left and the last commit."""
     is_retention_set: bool = False
-    """Whether somebody has set that time. Otherwise offsets also stay while their topic has records."""
+    """Whether somebody has set that time. Otherwise offsets stay while their topic exists."""
     sweep_s: float = 600.0
     """offsets.retention.check.interval.ms."""
 
@@ -246,8 +246,8 @@ def unused_offsets(group: OffsetsOwner, before_ms: int) -> Iterator[PartitionKey
 # Floors: the offsets below which consumer groups have read everything. Retention needs them.
 
 
-class Holder(NamedTuple):
-    """The group that is furthest behind in a partition."""
+class GroupPosition(NamedTuple):
+    """The first offset of a partition that a group has not passed."""
 
     offset: int
     group: str
@@ -257,11 +257,11 @@ class Floors:
     """The smallest position in each partition."""
 
     def __init__(self) -> None:
-        self.live: dict[PartitionKey, Holder] = {}
-        """Among the live groups."""
-        self.every: dict[PartitionKey, Holder] = {}
+        self.live: dict[PartitionKey, int] = {}
+        """Among the groups that still read the topic."""
+        self.every: dict[PartitionKey, int] = {}
         """Among all groups, however long they have been idle."""
 
-    def add(self, tp: PartitionKey, holder: Holder, is_live: bool) -> None:
+    def add(self, tp: PartitionKey, position: GroupPosition, is_live: bool) -> None:
         for floors in (self.every, self.live) if is_live else (self.every,):
-            floors[tp] = min(holder, floors.get(tp, holder))
+            floors[tp] = min(position.offset, floors.get(tp, position.offset))

@@ -24,8 +24,10 @@ from nebula.broker.admin.partition_search import PartitionSearcher
 from nebula.broker.admin.relay import KafkaRelay
 from nebula.broker.admin.responses.changes import ACTIONS, ActionResponse
 from nebula.broker.admin.responses.records import SearchLine
+from nebula.broker.admin.retention_preview import RetentionPreview
 from nebula.broker.admin.tables import BadRequest
 from nebula.broker.control.calls import ControllerUnreachable
+from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
 from nebula.broker.coordinators.lag import LagWatch
 from nebula.broker.health.failures.service import FailureCounts
 from nebula.broker.health.monitoring import node_report
@@ -110,6 +112,11 @@ class ConsoleCase(SynchronousTestCase):
             turns=broker.turns,
         )
         self.failures.serve_peers()
+        consumed = ConsumedRounds(node.groups, node.shares.states, node.cluster, node, node.clock)
+        retention = RetentionPreview(
+            node.cluster, node.replicas, node.peer_calls, node.clock, consumed, broker.authorizer
+        )
+        retention.serve_peers()
         self.console = Console(
             reporter,
             group_reports,
@@ -135,6 +142,7 @@ class ConsoleCase(SynchronousTestCase):
             mirror_statuses=lambda: succeed([]),
             schedules=schedules,
             failures=self.failures,
+            retention=retention,
         )
         if "auth" not in self.settings:
             self.me = self.console.reader("", "127.0.0.1")
@@ -573,7 +581,7 @@ class ActionTests(ConsoleCase):
         self.assertNotIn("new", self.node.cluster.state.topics.topics)
         self.act("topic-create", topic="new", partitions=2)
         changed = self.act("topic-configure", topic="new", configs={"retention.ms": "7ms"})
-        self.assertEqual(changed["changes"], [{"what": "retention.ms", "from": "604800000", "to": "7"}])
+        self.assertEqual(changed["changes"], [{"what": "retention.ms", "from": "-1", "to": "7"}])
         self.assertEqual(self.node.cluster.state.topics.topics["new"].own, {"retention.ms": "7"})
         self.act("topic-delete", topic="new", preview=True, id=self.node.cluster.state.topics.topics["new"].topic_id)
         self.assertEqual(self.refused("topic-delete", topic="new", id="0" * 32).status, 409)
@@ -593,15 +601,15 @@ class ActionTests(ConsoleCase):
             return self.act("topic-configure", topic="orders", configs=configs_by_name, preview=True)["warning"] or ""
 
         self.assertIn("1 second. Right now, retention would delete at most 1 record", warning(retention_ms="1s"))
-        self.assertIn("have consumed them", warning(nebula_retention_consumed="true"))
-        self.assertIn("has not consumed them", warning(nebula_retention_groups="false"))
+        self.assertIn("have passed them", warning(nebula_retention_consumed="true"))
         self.assertIn("oldest segments", warning(nebula_retention_segments=2))
         self.assertIn("exceeds 1 GiB", warning(retention_bytes="1g"))
         self.assertIn("whose key has a newer record", warning(cleanup_policy="compact"))
         self.assertIn("older than 30 days", warning(retention_ms="30d"))
         self.assertEqual([warning(retention_ms=-1), warning(segment_ms="1h")], [""] * 2)
-        self.act("topic-configure", topic="orders", configs={"retention.ms": -1})
-        self.assertIn("older than 7 days", warning(retention_ms=None))
+        self.act("topic-configure", topic="orders", configs={"retention.ms": "7d"})
+        self.assertIn("has not consumed them", warning(nebula_retention_groups="false"))
+        self.assertEqual(warning(retention_ms=None), "")
 
     def test_reset_one_partition(self) -> None:
         """If this fails, a reset of one partition moves the others too."""

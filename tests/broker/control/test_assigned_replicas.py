@@ -71,7 +71,7 @@ class Beside(SynchronousTestCase):
 
     def start(self) -> None:
         """Start the node from its disk."""
-        self.space = Space(self.disk, "/d", ballast=1000, room=1000)
+        self.space = Space(self.disk, "/d", ballast=1000, margin=1000)
         self.node = Alone(self.disk, space=self.space)
         self.turns: list[Callable[[], None]] = []
         self.waited: list[bool] = []
@@ -502,7 +502,7 @@ class NoRoomTests(Beside):
 
     def test_made_while_the_disk_is_full(self) -> None:
         """If this failed, replicas that met a full disk would stay offline until the node is restarted."""
-        self.space.hold()
+        self.space.begin()
         self.fill()
         self.create("t", 20)
         self.create("gone", 1)

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 
 from twisted.internet.defer import Deferred, fail, succeed
 
-from nebula.broker.coordinators import consumer_groups, shard
+from nebula.broker.coordinators import shard
 from nebula.broker.coordinators.calls import reset_share_states
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
 from nebula.broker.coordinators.lag import LagWatch
@@ -222,7 +222,7 @@ class PositionTests(QueueTestCase):
     def test_a_full_coordinator_accepts_commits_that_need_no_memory(self):
         """If this failed, a flood of new groups would stop the existing consumers."""
         self.commit(1)
-        self.patch(consumer_groups, "MAX_GROUPS_BYTES", 0)
+        self.patch(self.node.groups._shards, "max_bytes", 0)
         self.assert_ok(self.commit(2))
 
     def test_every_node_and_every_group_holds_records(self):

@@ -1,4 +1,4 @@
-"""Offsets that stay while their topic has records, and the work that their groups cost."""
+"""Offsets that stay while their topic exists, and the work that their groups cost."""
 
 from unittest import mock
 
@@ -12,8 +12,7 @@ from nebula.broker.process.turns import Pace, Turns
 from nebula.cluster.commands import CreateTopic, DeleteTopic
 from nebula.cluster.groups import Committed, Group, GroupError
 from nebula.model import TopicPartition
-from nebula.records.batch import read_header
-from nebula.records.record import build_batch
+from nebula.records.letters import resend_group
 from tests.broker.kafka.apis.test_groups import GroupTestCase
 from tests.support.tiers import in_tier
 
@@ -23,14 +22,11 @@ WEEK_MS = 7 * 86_400_000
 
 
 class IdleGroupTests(GroupTestCase):
-    """Only the second partition of t has a record."""
-
     def setUp(self, **settings):
         self.start(offsets_retention_check=1, **settings)
-        node, batch = self.node, build_batch([(None, b"v", (), 1000)])
-        self.replica("t", 1).append(batch, read_header(batch))
+        node = self.node
         self.lag = LagWatch(node.groups, node.shares.states, node.cluster, node.replicas, node, node.clock)
-        node.groups.sweeps.find_empty = lambda topics: Deferred.fromCoroutine(self.lag.empty_topics(topics))
+        self.rounds = ConsumedRounds(node.groups, node.shares.states, node.cluster, node, node.clock)
         self.commit(5)
         self.shard = node.groups.shard("g")
 
@@ -56,25 +52,33 @@ class IdleGroupTests(GroupTestCase):
         self.fail("it does not end")
 
     def floor(self, partition=0, idle_ms=100):
-        """The live offset, the smallest offset, and the group that has that."""
-        node, tp = self.node, TopicPartition("t", partition)
-        rounds = ConsumedRounds(node.groups, node.shares.states, node.cluster, node, node.clock)
-        consumed = self.finish(rounds.ask([(idle_ms, ["t"])]))
-        return *consumed.needs(idle_ms, tp)[1:], consumed.slowest(idle_ms, tp, False)
+        """The smallest offset of the live groups, and that of all groups."""
+        return self.finish(self.rounds.ask([(idle_ms, ["t"])])).needs(idle_ms, TopicPartition("t", partition))[1:]
 
-    def test_offsets_stay_while_the_topic_has_records(self):
-        """If this failed, a group that runs rarely would start over, or unused groups would stay for ever."""
+    def test_offsets_stay_while_the_topic_exists(self):
+        """If this failed, a group that runs rarely would skip what has arrived since its topic was empty."""
         self.after_a_week()
         self.assertEqual((self.offsets(), [*self.shard.idle.names]), (["t", 5], ["g"]))
-        self.replica("t", 1).follow_start(1)
-        self.sweep()
+        self.node.submit(DeleteTopic("t"))
+        self.sweep(), self.sweep()
         self.assertEqual((self.shard.groups, self.shard.active, self.shard.idle.topics), ({}, {}, {}))
 
-    def test_a_partition_without_a_leader_may_have_records(self):
-        """If this failed, offsets would expire during an election."""
-        self.replica("t", 1).doubted = True
+    def test_which_groups_are_idle(self):
+        """If this failed, `group delete --idle` would delete a group that is in use, or overlook an abandoned one."""
+        self.commit(1, group_id="abandoned")
+        self.commit(1, group_id=resend_group("t"))
         self.after_a_week()
-        self.assertEqual(self.offsets(), ["t", 5])
+        self.commit(1, group_id="recent")
+        self.join()
+        self.assertEqual([self.finish(self.rounds.idle(ms)) for ms in (WEEK_MS, 2 * WEEK_MS)], [["abandoned"], []])
+
+    def test_an_idle_group_without_an_offset_in_a_partition(self):
+        """If this failed, records would be deleted as passed although an idle group has not begun to read them."""
+        row = Committed(7, -1, "", self.now_ms, self.topic_id())
+        self.shard.groups["g"].offsets.keep({("t", 1): row})
+        self.commit(9, group_id="h")
+        self.after_a_week()
+        self.assertEqual([self.floor(0), self.floor(1)], [(None, 5), (None, 0)])
 
     def test_a_time_that_is_set_applies(self):
         """If this failed, an operator could not get rid of unused groups."""
@@ -87,14 +91,14 @@ class IdleGroupTests(GroupTestCase):
         for group, offset in ("h", 3), ("i", 4):
             self.commit(offset, group_id=group)
         self.after_a_week()
-        self.assertEqual([self.floor(0), self.floor(1)], [(None, 3, "h"), (None, 0, "g")])
-        self.assertEqual(self.floor(idle_ms=2 * WEEK_MS), (3, 3, "h"))
+        self.assertEqual([self.floor(0), self.floor(1)], [(None, 3), (None, 0)])
+        self.assertEqual(self.floor(idle_ms=2 * WEEK_MS), (3, 3))
         self.commit(9, group_id="h")
-        self.assertEqual(self.floor(), (9, 4, "i"))
+        self.assertEqual(self.floor(), (9, 4))
         self.sweep()
-        self.assertEqual(self.floor(), (9, 4, "i"))
+        self.assertEqual(self.floor(), (9, 4))
         self.assert_ok(self.ask("DeleteGroups", groups_names=["i"]))
-        self.assertEqual(self.floor(), (9, 5, "g"))
+        self.assertEqual(self.floor(), (9, 5))
 
     def test_a_topic_that_is_created_again(self):
         """If this failed, the offsets of a deleted topic would let its successor's records expire, or stay for ever."""
@@ -105,7 +109,7 @@ class IdleGroupTests(GroupTestCase):
                 self.node.groups.sweeps.topic_deleted = lambda *_arguments: None
             self.node.submit(DeleteTopic("t"))
             self.node.submit(CreateTopic("t", "f" * 32, ((0, ("n1",)),), {}))
-            self.assertEqual(self.floor(), (None, None, ""))
+            self.assertEqual(self.floor(), (None, None))
             self.sweep(), self.sweep()
             self.assertEqual(self.offsets(), [])
 
@@ -114,15 +118,16 @@ class IdleGroupTests(GroupTestCase):
         self.assert_ok(self.ask("DeleteGroups", groups_names=["g"]))
         self.commit(5, group_id="h")
         self.join()
-        self.assertEqual(self.floor(), (5, 0, "g"))
+        self.assertEqual(self.floor(), (5, 0))
 
     def test_the_memory_limit_comes_with_advice(self):
         """If this failed, a node would refuse new groups without a warning, or without saying what to do."""
         self.after_a_week()
         self.assertEqual([*self.node.groups.problems()], [])
-        self.patch(consumer_groups, "MAX_BYTES_FOR_NEW_GROUPS", 1000)
+        self.patch(self.node.groups._shards, "max_bytes", 1000)
         (problem,) = self.node.groups.problems()
         self.assertIn("1 of them are idle", problem["text"])
+        self.assertIn("group delete --idle", problem["todo"])
         self.assertIn(problem["todo"], str(self.assertRaises(GroupError, self.shard.group, "new")))
 
     def visits_with(self, count):
@@ -148,7 +153,6 @@ class IdleGroupTests(GroupTestCase):
 
     @in_tier("gate")
     def test_a_hundred_thousand(self):
-        """If this failed, 100,000 abandoned groups would slow a node, keep out new groups, or go unnoticed."""
+        """If this failed, 100,000 abandoned groups would slow a node, or keep out new groups."""
         self.assertGreaterEqual(self.visits_with(200), self.visits_with(100_000))
         self.assert_ok(self.commit(1, group_id="new"))
-        self.assertIn("offsets_retention", next(self.node.groups.problems())["todo"])

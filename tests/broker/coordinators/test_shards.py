@@ -12,6 +12,7 @@ from nebula.broker.coordinators import consumer_groups, group_sweeps
 from nebula.broker.coordinators import shard as shards_module
 from nebula.broker.coordinators.consumer_groups import GroupShard, GroupShards
 from nebula.broker.coordinators.shard import RETRY_S
+from nebula.broker.disk.space import Room
 from nebula.broker.replicas.appends import ReplicasLost
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.groups import Cause, Committed, Group, GroupError, GroupSettings, JoinRequest, JoinResult, Rebalance
@@ -19,7 +20,7 @@ from nebula.cluster.groups import records as formats
 from nebula.cluster.groups.assigned import ConsumedTopic
 from nebula.cluster.groups.consumer import ConsumerGroup, ConsumerHeartbeat
 from nebula.cluster.transactions import ProducerEpoch
-from nebula.model import NotLeading
+from nebula.model import NotLeading, TopicPartition
 from nebula.raft import Overloaded
 from nebula.records.batch import read_header, walk
 from nebula.records.control import TransactionEnd, end_batch
@@ -291,17 +292,18 @@ class RefusedWriteTests(ShardTestCase):
 
     def test_a_full_disk(self) -> None:
         """If this failed, one group whose last member falls silent while the disk is full would end the time of all
-        others, and a commit would be answered by a closed connection."""
+        others, a commit would be answered by a closed connection, or it would wait for space for producers."""
         shard = self.loaded()
         for name in ("a", "b"):
             self.join(shard, name)
-        self.node.drain.space.full = True
+        space = self.node.drain.space
+        space.full, space.room = True, Room.MARKERS
         self.time = 11.0
         self.shards.tick()
         self.assertEqual([shard.group(name).state for name in ("a", "b")], ["Empty", "Empty"])
         self.assertEqual(self.commit(shard, "a", 1), [errors.COORDINATOR_NOT_AVAILABLE])
         self.assertEqual(shard.group("a").offsets.in_flight, {})
-        self.node.drain.space.full = False
+        space.room, self.replica.tp = Room.STATE, TopicPartition("__consumer_offsets", 0)
         self.assertEqual(self.commit(shard, "a", 1), [0])
 
     def test_too_few_replicas(self) -> None:
@@ -575,11 +577,11 @@ class MemoryTests(ShardTestCase):
         or end the commits of those that were there."""
         shard = self.loaded()
         self.commit(shard, "g", 1)
-        self.patch(consumer_groups, "MAX_BYTES_FOR_NEW_GROUPS", shard.nbytes - 1)
+        self.shards.max_bytes = shard.nbytes - 1
         refused = self.assertRaises(GroupError, shard.group, "new")
         self.assertEqual(refused.kafka_code, errors.GROUP_MAX_SIZE_REACHED)
         self.assertEqual(self.commit(shard, "g", 1, partition=1), [0])
-        self.patch(consumer_groups, "MAX_GROUPS_BYTES", shard.nbytes)
+        self.shards.max_bytes = shard.nbytes * 2 // 3
         self.assertEqual(self.commit(shard, "g", 1, partition=2), [errors.INVALID_COMMIT_OFFSET_SIZE])
         self.assertEqual(self.commit(shard, "g", 2, partition=1), [0])
         self.assertEqual(code(self.join(shard, "g")[0]), errors.GROUP_MAX_SIZE_REACHED)

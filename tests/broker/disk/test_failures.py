@@ -175,9 +175,9 @@ class FailureTests(SynchronousTestCase):
 
     def test_a_failing_disk_is_not_taken_for_a_full_one(self):
         """If this failed, a node would wait for free space on a disk that has failed."""
-        space, full = Space(self.disk, self.root, ballast=1, room=1), OSError(errno.ENOSPC, "full")
+        space, full = Space(self.disk, self.root, ballast=1, margin=1), OSError(errno.ENOSPC, "full")
         space.ran_out()
-        for call, errors in ((space.hold, []), (space.tick, []), (space.begin, [full])):
+        for call, errors in ((space.tick, []), (space.begin, [full])):
             self.system.files.posix_fallocate = Mock(side_effect=[*errors, self.error])
             self.assertIs(self.assertRaises(OSError, call), self.error)
 

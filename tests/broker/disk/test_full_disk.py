@@ -37,7 +37,7 @@ def take_the_rest(disk: str, path: str) -> None:
 class SmallDisks(SynchronousTestCase):
     """Nodes with a small disk each."""
 
-    nodes = 3
+    nodes, size = 3, SMALL
 
     def setUp(self) -> None:
         need_root("small disks")
@@ -47,7 +47,7 @@ class SmallDisks(SynchronousTestCase):
         for name in self.cluster.names:
             path = self.cluster.data_dir(name)
             os.mkdir(path)
-            self.mount(path, SMALL)
+            self.mount(path, self.size)
         self.cluster.start()
 
     def mount(self, path: str, size: str) -> None:

@@ -6,9 +6,9 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.disk.space import Space
+from nebula.broker.disk.space import Room, Space
 from nebula.broker.replicas.replica import Replica
-from nebula.model import DiskFull, NotLeading, Position, StartRefused, Voter
+from nebula.model import DiskFull, NotLeading, Position, StartRefused, TopicPartition, Voter
 from nebula.raft.messages import Append
 from nebula.records import control
 from nebula.records.batch import read_header, stamp
@@ -21,6 +21,8 @@ from tests.support.tiers import in_tier
 TIER = "quick"
 
 BALLAST, ROOM = 4096, 4096
+LARGE = 2 * BALLAST
+"""The size of a value for which the whole ballast is too small."""
 N2 = Voter("n2", "i")
 
 
@@ -31,8 +33,8 @@ class World(ManualHost):
 
     def __init__(self, disk: SimulatedDisk) -> None:
         super().__init__(disk)
-        self.space = self.drain.space = Space(disk, "/d", ballast=BALLAST, room=ROOM)
-        self.space.hold()
+        self.space = self.drain.space = Space(disk, "/d", ballast=BALLAST, margin=ROOM)
+        self.space.begin()
 
     def fill(self, left: int) -> None:
         """Somebody else leaves `left` bytes."""
@@ -65,7 +67,7 @@ class SpaceTests(SynchronousTestCase):
         """Broken: half a batch stands in front of the next one; or the record that met it is lost or doubled."""
         self.assertEqual(self.successResultOf(self.publish()), 0)
         self.world.fill(left=50)
-        late = self.publish()
+        late = self.publish(LARGE)
         self.assertNoResult(late)
         self.assertTrue(self.world.space.full)
         self.assertEqual((self.world.failures, self.world.broken), ([], []))
@@ -81,6 +83,32 @@ class SpaceTests(SynchronousTestCase):
         self.assertEqual(self.successResultOf(self.publish()), 2)
         again = World(self.disk).open(1, segment_bytes=2000)
         self.assertEqual(self.offsets(again), [0, 1, 2])
+
+    def test_what_is_accepted_is_written(self) -> None:
+        """If this failed, the batch that meets a full disk would time out, and be stored later all the same."""
+        self.world.fill(left=50)
+        self.assertEqual(self.successResultOf(self.publish()), 0)
+        self.assertRaises(DiskFull, self.publish)
+
+    def test_each_kind_of_write_has_its_reserve(self) -> None:
+        """If this failed, producers would use up the space for commits, or commits that for elections."""
+        self.replica.tp = TopicPartition("t", 0)
+        offsets = self.world.open(2, segment_bytes=2000)
+        offsets.tp, space, found = TopicPartition("__consumer_offsets", 0), self.world.space, []
+        for _ in range(4):
+            self.world.fill(left=0)
+            self.assertTrue(space.ran_out())
+            self.assertGreater(self.disk.free(), 0)
+            kinds = (self.replica, True, True), (self.replica, True), (offsets, True, True), (self.replica, False)
+            found.append(sum(self.world.drain.has_room(*kind) for kind in kinds))
+        self.assertEqual((found, space.ran_out()), ([3, 2, 1, 0], False))
+
+    def test_a_restart_keeps_the_reserve(self) -> None:
+        """If this failed, a restarted node would let producers fill the space that groups need, or refuse groups."""
+        self.world.fill(left=0)
+        self.publish(LARGE)
+        again = World(self.disk)
+        self.assertEqual((again.space.full, again.space.room >= Room.STATE), (True, True))
 
     @in_tier("gate")
     def test_at_every_byte(self) -> None:
@@ -154,14 +182,15 @@ class SpaceTests(SynchronousTestCase):
         """Broken: a full disk on one node keeps the others from electing a leader."""
         self.publish()
         self.world.fill(left=0)
-        late = self.publish()
+        late = self.publish(LARGE)
         term = self.replica.raft.term
-        self.assertNotIn("/d/ballast", self.disk.by_path())
+        self.world.fill(left=0)
         self.replica.raft.become_follower(term + 5, None)
         self.replica.touch()
         self.world.run()
         self.failureResultOf(late, NotLeading)
         self.assertEqual(self.world.failures, [])
+        self.world.empty()
         self.assertEqual(World(self.disk).ballots.ballots[1][0], term + 5)
 
     def test_a_follower_takes_nothing_that_it_cannot_write(self) -> None:
@@ -170,7 +199,7 @@ class SpaceTests(SynchronousTestCase):
         self.publish()
         self.world.drain.send = lambda *_message: None
         self.world.fill(left=0)
-        self.world.space.ran_out()
+        self.world.space.ran_out(), self.world.space.ran_out()
         term, end = self.replica.raft.term + 1, self.replica.raft.end()
         batch = build_batch([(None, b"v" * 10_000, (), 0)])
         stamp(batch, end.offset, term)
@@ -189,9 +218,9 @@ class SpaceTests(SynchronousTestCase):
         """Broken: with a few bytes free clients are refused, taken and refused again many times in a second."""
         self.world.fill(left=0)
         self.publish()
-        self.world.fill(left=BALLAST + ROOM - 1)
+        self.world.fill(left=BALLAST // 2 + ROOM - 1)
         self.assertFalse(self.world.space.tick())
-        self.world.fill(left=BALLAST + ROOM)
+        self.world.fill(left=BALLAST // 2 + ROOM)
         self.assertTrue(self.world.space.tick())
         self.assertIn("/d/ballast", self.disk.by_path())
         self.assertFalse(self.world.space.tick())
@@ -201,7 +230,7 @@ class SpaceTests(SynchronousTestCase):
         or is kept down though the ballast's place would do."""
         self.world.fill(left=0)
         for ballast in (True, False):
-            space = Space(self.disk, "/d", ballast=BALLAST, room=ROOM)
+            space = Space(self.disk, "/d", ballast=BALLAST, margin=ROOM)
             if ballast:
                 space.begin()
                 self.assertIn("/d/ballast", self.disk.by_path())
@@ -217,7 +246,7 @@ class SpaceTests(SynchronousTestCase):
         log = self.replica.log
         self.world.fill(left=10)
         raft = self.replica.raft
-        self.publish()  # the first to meet it
+        self.publish(LARGE)
         end = raft.tail.end()
         self.assertEqual([entry.end for entry in raft.tail.entries], [end])
         self.assertLess(log.end(), end)
@@ -229,7 +258,7 @@ class SpaceTests(SynchronousTestCase):
         """Broken: a producer's next batch is taken for a duplicate of one that a newer leader replaced."""
         self.assertEqual(self.successResultOf(self.publish(10, 0)), 0)
         self.world.fill(left=10)
-        late = self.publish(100, 1)
+        late = self.publish(LARGE, 1)
         raft = self.replica.raft
         raft.become_follower(raft.term + 1, N2)
         raft.tail.truncate(self.replica.log.end())

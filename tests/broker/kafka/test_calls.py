@@ -9,6 +9,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
 from nebula.broker.kafka.api_table import CALLS
+from nebula.broker.kafka.apis.config_guards import NODE_STATE
 from nebula.broker.kafka.audited_changes import Unaudited
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.broker.kafka.request_checks import EachRow
@@ -133,7 +134,8 @@ class AnswerTests(SynchronousTestCase):
     def test_an_empty_list_of_configs(self) -> None:
         """If this failed, a client that has no null for its list would see a topic without configs."""
         body = {"resources": [{"resource_type": 2, "resource_name": "t", "configuration_keys": []}]}
-        self.assertEqual(len(self.ask("DescribeConfigs", 4, body)["results"][0]["configs"]), len(DEFINITIONS))
+        described = self.ask("DescribeConfigs", 4, body)["results"][0]["configs"]
+        self.assertEqual({row["name"] for row in described}, DEFINITIONS.keys() - NODE_STATE)
 
     def test_all_configs_of_a_group_are_taken_back(self) -> None:
         """If this failed, AlterConfigs without configs would say that it is done, and leave them."""

@@ -62,7 +62,7 @@ class StaticTests(SynchronousTestCase):
             "offsets.retention.minutes": "10080",
             "group.max.size": "2000",
             "log.dirs": "data_n1",
-            "log.retention.hours": "168",
+            "log.retention.hours": "-1",
             "transaction.max.timeout.ms": "900000",
             "num.network.threads": "1",
         }
@@ -153,7 +153,7 @@ class DynamicTests(SynchronousTestCase):
     def test_the_cleaner_s_backoff(self) -> None:
         """If this failed, log.cleaner.backoff.ms would be taken and change nothing."""
         clock_reads: list[int] = []
-        nothing: Any = SimpleNamespace(by_name={})
+        nothing: Any = SimpleNamespace(by_name={}, disk_full=False)
         clock = TurnClock([])
         clock.wall_ms = lambda: clock_reads.append(1) or 0
         rounds = CompactionRounds(300.0, lambda: self.node.cluster.state, "n1", nothing, nothing, clock)

@@ -7,7 +7,7 @@ from typing import Any
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import wire
-from nebula.broker.disk.space import Unlimited
+from nebula.broker.disk.space import Room, Unlimited
 from nebula.broker.kafka.connection import REFUSAL_WINDOW
 from nebula.model import START, DiskFull, NotLeading, Position
 from nebula.raft import messages as m
@@ -75,7 +75,7 @@ class TransferTests(Base):
 class Crowded(Unlimited):
     """A disk that is full until the test says otherwise."""
 
-    full = True
+    full, room = True, Room.BALLOTS
 
 
 class PendingTests(SynchronousTestCase):
@@ -101,7 +101,7 @@ class PendingTests(SynchronousTestCase):
             node.hear(N3, answer)
             node.run()
         self.assertTrue(node.replica.leads)
-        space.full = False
+        space.full, space.room = False, Room.PRODUCERS
         again = batch(0)
         self.assertRaises(DiskFull, node.replica.append, memoryview(again), read_header(again))
         node.replica.touch()
@@ -126,8 +126,12 @@ class ConnectionTests(SynchronousTestCase):
 
     @property
     def full(self) -> bool:
-        """Fill the disk, as `Room` sees it."""
+        """The test takes the place of the node's `DiskSpace`."""
         return self.disk_is_full
+
+    @property
+    def room(self) -> Room:
+        return Room.ACCEPTED if self.disk_is_full else Room.PRODUCERS
 
     def publish(self, *sequences: int, value: bytes = b"v", **options: Any) -> list[int]:
         """The responses to one batch for each sequence number, sent together."""

@@ -242,14 +242,14 @@ class AdoptionTests(TopicCase):
         self.assert_refused(**dict.fromkeys(kept, "older records, offsets 0 to 0"))
         self.assertEqual({name for name in kept | deleted if self.replica(name).log_start}, set(deleted))
 
-    def test_adoption_keeps_old_records_under_the_default_retention(self):
-        """If this failed, a mirror would delete old records that nobody has read, or refuse a switch back."""
+    def test_adoption_keeps_old_records_without_a_limit(self):
+        """If this failed, a mirror would delete old records that nobody has ordered deleted."""
         for name, configs in {"unread": {}, "back": {"nebula_mirror_promoted": "here"}}.items():
             self.create_here(name, "a=1", time_ms=START_MS - 10**9)
             self.append_here(name, batch_of("b=2"))
             self.source.create(name, "a=1", "b=2", **configs).start = 1
-        self.assert_refused(unread="older records, offsets 0 to 0")
-        self.assertEqual([self.replica(name).log_start for name in ("unread", "back")], [0, 1])
+        self.assert_refused(unread="older records, offsets 0 to 0", back="older records, offsets 0 to 0")
+        self.assertEqual([self.replica(name).log_start for name in ("unread", "back")], [0, 0])
 
     def test_one_partition_with_other_records(self):
         """If this failed, a topic would be adopted because its first or its last partition matches."""

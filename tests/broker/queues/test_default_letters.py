@@ -3,6 +3,7 @@
 from nebula.broker.admin.console_users import http_caller
 from nebula.broker.kafka.revocations import GrantScope
 from nebula.cluster.access.acls import AddRules, Filter, Operation, Pattern, RemoveRules, Resource, Rule
+from nebula.cluster.cleaning import RetentionConfig
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.group_configs import LETTERS_COPY, LETTERS_TO
 from nebula.cluster.shares.acknowledgements import AcknowledgeType
@@ -42,7 +43,16 @@ class DefaultLetterTests(LetterCase):
         (letter,) = self.records()
         origin = origin_of(letter.key, letter.value, letter.headers)
         self.assertEqual((letter.key, letter.value, origin.topic, origin.offset), (b"key", b"to eve", "t", 3))
-        self.assertEqual((self.positions(), self.node.cluster.topic("dlq.g").own["retention.ms"]), ([4, 0], "-1"))
+        self.assertEqual(self.positions(), [4, 0])
+
+    def test_the_defaults_of_the_cluster(self):
+        """If this failed, letters would outlast the cluster's limit, or be compacted, or vanish once read."""
+        defaults = {"log.retention.ms": "5000", "log.cleanup.policy": "compact", "nebula.retention.consumed": "true"}
+        self.node.submit(EditConfigs("cluster", "", tuple((name, "set", value) for name, value in defaults.items())))
+        self.reject()
+        configs = self.node.cluster.topic("dlq.g").configs
+        policy = RetentionConfig.of(configs)
+        self.assertEqual((policy.ms, policy.consumed, configs["cleanup.policy"]), (5000, False, "delete"))
 
     def test_a_job_that_fits_its_topic_only_compressed(self):
         """If this failed, the letter of a large job would lack its record, also in a topic that exists."""
@@ -54,18 +64,17 @@ class DefaultLetterTests(LetterCase):
             self.assertEqual([len(each.value) for each in self.records()], [3_000_000])
 
     def test_a_topic_that_a_reader_has_created(self):
-        """If this failed, a reader of the letters would block the queue, or the letters would expire."""
+        """If this failed, a reader of the letters would block the queue."""
         self.node.create("dlq.g")
         self.reject()
-        self.assertEqual((len(self.records()), self.node.cluster.topic("dlq.g").own["retention.ms"]), (1, "-1"))
+        self.assertEqual(len(self.records()), 1)
 
     def test_a_users_own_topic_is_left_alone(self):
-        """If this failed, a group's members could write to a topic without its ACLs, or their job would be dropped."""
+        """If this failed, a group's members could write to a topic without its ACLs, or their queue would stop."""
         self.node.create("dlq.g")
         self.publish("dlq.g", "own")
         self.reject()
-        self.assertEqual((len(self.records()), self.positions()), (1, [0, 3]))
-        self.assertIn(LETTERS_ALLOWED, self.node.shares.blocked_dead_letters()[0].dead_letter_error)
+        self.assertEqual((len(self.records()), len(self.records("dlq.g.letters")), self.positions()), (1, 1, [1, 2]))
 
     def test_a_job_waits_at_the_limit_of_partitions(self):
         """If this failed, a full cluster would drop jobs."""
@@ -127,7 +136,7 @@ class LetterPermissionTests(LetterCase):
         self.user = ALICE
         self.node.create("dlq.g")
         self.node.submit(EditConfigs("topic", "dlq.g", ((LETTER_SOURCES, "set", "t"),)))
-        configs = [{"name": LETTER_SOURCES, "config_operation": 1, "value": None}]
+        configs = [{"name": LETTER_SOURCES, "config_operation": 0, "value": ""}]
         resources = [{"resource_type": 2, "resource_name": "dlq.g", "configs": configs}]
         self.assert_errors(self.ask("IncrementalAlterConfigs", resources=resources), errors.TOPIC_AUTHORIZATION_FAILED)
         self.allow(Operation.READ)

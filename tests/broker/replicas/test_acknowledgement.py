@@ -11,6 +11,7 @@ from twisted.internet.task import Clock
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.disk.space import Room
 from nebula.broker.replicas.appends import ReplicasLost
 from nebula.broker.replicas.confirmation import DormantReads, UnconfirmedLeaders
 from nebula.broker.replicas.environment import CONTROLLER
@@ -99,7 +100,7 @@ class LeaderTests(SynchronousTestCase):
         self.commit(1)
         for target, name, value, error in (
             (self.replica, "short", True, DiskFull),
-            (self.node.drain.space, "full", True, DiskFull),
+            (self.node.drain, "space", SimpleNamespace(full=True, room=Room.BALLOTS), DiskFull),
             (self.replica, "stopped", True, NotLeading),
             (self.replica.raft.lead, "target", N2, NotLeading),
         ):
@@ -211,7 +212,7 @@ class LeaderTests(SynchronousTestCase):
     def test_a_commit_that_the_full_disk_lacks_is_not_served(self):
         """If this failed, a leader would acknowledge and offer a record that it cannot read."""
         done = append(self.replica, 0)
-        self.patch(self.node.drain.space, "full", True)
+        self.node.drain.space.full, self.node.drain.space.room = True, Room.STATE
         self.acknowledge(1)
         self.hear(N3, m.AppendReply(1, Position(1, 1), 0))
         self.assertEqual((self.replica.commit.offset, self.replica.high_watermark), (1, 0))
@@ -425,7 +426,8 @@ class LifeCycleTests(SynchronousTestCase):
     def test_a_full_disk_stops_only_new_logs_and_records(self):
         """If this failed, a full disk would close existing logs, or keep the controller from deleting topics."""
         controller = self.node.open(CONTROLLER)
-        self.patch(self.node.drain.space, "full", True)
+        space = self.node.drain.space
+        space.full, space.room = True, Room.BALLOTS
         done = append(controller, 0)
         self.node.run()
         self.successResultOf(done)
@@ -433,7 +435,7 @@ class LifeCycleTests(SynchronousTestCase):
             [self.replicas.try_open(group, "t-0", (ME,), None, 1000) for group in (1, 2)], [self.replica, None]
         )
         self.assertEqual(self.replicas.without_room, {2})
-        self.node.drain.space.full = False
+        space.full, space.room = False, Room.PRODUCERS
         self.replicas.try_open(2, "t-0", (ME,), None, 1000)
         self.assertEqual(self.replicas.without_room, set())
 

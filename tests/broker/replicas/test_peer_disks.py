@@ -41,8 +41,13 @@ class RefusalTests(SynchronousTestCase):
         """If this failed, each retry of a producer that times out would be stored when there is space again."""
         self.fill("n2", "n3")
         self.assertIn("n2 and n3", self.assert_refused(DiskFull, self.node.publish))
-        marker = end_batch(7, 0, TransactionEnd(True, 0), 0)
-        self.assert_refused(DiskFull, lambda: self.replica.appends.end_transaction(marker, print))
+
+    def test_a_transaction_ends(self):
+        """If this failed, an open transaction would hold its readers back for as long as the disks are full."""
+        self.fill("n2", "n3")
+        self.replica.appends.end_transaction(end_batch(7, 0, TransactionEnd(True, 0), 0), lambda *_outcome: None)
+        self.node.run()
+        self.assertEqual(self.replica.end, Position(1, 1))
 
     def test_one_full_follower_and_one_that_is_down(self):
         """If this failed, batches would be appended that the only running follower cannot store."""

@@ -12,7 +12,7 @@ from nebula.client.core.jobs.policy import WaitingPlace
 from nebula.client.core.jobs.queue import source as queue_source
 from nebula.client.core.jobs.queue.retry_topic import RetryTopic
 from nebula.errors import TopicExists
-from nebula.records.letters import COPY_TOPIC_CONFIGS, LETTERS_ALLOWED
+from nebula.records.letters import COPY_TOPIC_CONFIGS, LETTERS_ALLOWED, spare_letter_topic
 from nebula.records.resends import job_of_letter
 from nebula.records.retries import GROUP_CONFIG, TOPICS_CONFIG, RetryTopicStatus
 from tests.support.apis import Api
@@ -190,6 +190,7 @@ class LetterTests(RetryCase):
         """If this failed, a reset would drop the retries although they have no letters."""
         self.postpone_two()
         self.do(self.admin.alter_topic_configs(f"dlq.{MAILS}", {LETTERS_ALLOWED: "false"}))
+        self.do(self.admin.create_topic(spare_letter_topic(MAILS), configs={LETTERS_ALLOWED: "false"}))
         lag = self.lag()
         refusal = self.do(self.admin.reset_group(MAILS, MAILS, "latest").addErrback(lambda failure: failure.value))
         self.assertIn("cannot become dead letters", str(refusal))

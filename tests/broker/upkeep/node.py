@@ -111,9 +111,6 @@ class UpkeepNode(DatedNode):
     def queues(self, tp):
         return self.positions if any(tp.topic in names for _idle_ms, names in self.question) else []
 
-    def slowest(self, _idle_ms, _tp, is_live):
-        return "running" if is_live else "stopped"
-
     def arrived(self, _group, _age_ms):
         return self.arrived_elsewhere
 

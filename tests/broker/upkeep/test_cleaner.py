@@ -196,8 +196,8 @@ class CleanerTests(SynchronousTestCase):
     def test_on_a_full_disk(self) -> None:
         """Broken: what would make room, retention, ends the node or stops for ever because there is none."""
         world = Setting(40)
-        space = world.node.drain.space = Space(world.disk, "/d", ballast=1000, room=1000)
-        space.hold()
+        space = world.node.drain.space = Space(world.disk, "/d", ballast=1000, margin=1000)
+        space.begin()
         world.disk.capacity = world.disk.used()
         self.assertEqual(self.successResultOf(world.delete(20)), 20)  # in the ballast's place
         self.assertTrue(space.full)
@@ -214,8 +214,8 @@ class CleanerTests(SynchronousTestCase):
         log on a full disk."""
         for ballast in (1000, 0):
             world = Setting(3)
-            space = world.node.drain.space = Space(world.disk, "/d", ballast=ballast, room=1000)
-            space.hold()
+            space = world.node.drain.space = Space(world.disk, "/d", ballast=ballast, margin=1000)
+            space.begin()
             world.disk.capacity = world.disk.used()
             began = world.node.drain.call_replica(world.replica, world.replica.roll)
             self.assertEqual((began, space.full, world.node.failures), (ballast > 0, True, []))

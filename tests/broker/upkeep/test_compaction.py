@@ -43,7 +43,9 @@ class RoundsTests(SynchronousTestCase):
         state.topics.topics["t"] = SimpleNamespace(  # type: ignore[assignment]
             configs={"cleanup.policy": "compact"}, partitions=range(2)
         )
-        replicas: Any = SimpleNamespace(by_name={TopicPartition("t", n): replica(f"t-{n}") for n in range(2)})
+        replicas: Any = SimpleNamespace(
+            by_name={TopicPartition("t", n): replica(f"t-{n}") for n in range(2)}, disk_full=False
+        )
         cleaner: Any = SimpleNamespace(call_replica=call_replica, is_busy=lambda _replica: False)
         now = [0.0]
         clock: Any = SimpleNamespace(seconds=lambda: now[0], wall_ms=lambda: 0, doubt_ms=lambda: 0)

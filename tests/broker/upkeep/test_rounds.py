@@ -181,7 +181,7 @@ class RetentionTests(SynchronousTestCase):
         self.node.needed = NeededOffsets(True, 2, 2)
         self.node.maintain()
         self.assertEqual([self.node.replica(name).log_start for name in ("t", *others)], [2, 0, 0, 2])
-        self.assertEqual([names for _idle_ms, names in self.node.question], [["t", "both"]])
+        self.assertEqual([names for _idle_ms, names in self.node.question], [["t", "table", "both"]])
 
     def test_uncommitted_records_stay(self):
         """If this failed, the log start would pass records that another leader may still replace."""

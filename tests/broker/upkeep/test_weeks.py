@@ -1,4 +1,4 @@
-"""Simulated weeks in which time alone must delete nothing that is unread."""
+"""Simulated weeks in which the cluster must follow the table of docs/retention.md."""
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -10,7 +10,7 @@ TIER = "gate"
 
 class WeeksTests(SynchronousTestCase):
     def test_fixed_seeds(self, seeds=(1, 2, 3)):
-        """If this failed, retention would delete unread or newly arrived records, or never delete finished ones."""
+        """If this failed, retention would delete what nobody has ordered deleted, or miss its deadline."""
         for seed in seeds:
             with Weeks(seed) as weeks:
                 weeks.live(30)

@@ -113,7 +113,7 @@ class DeletionTests(SynchronousTestCase):
             ('[topics.new]\nconfigs.retention.ms = "1s"', False, [""]),
             ("[topics.kept]", True, ["This deletes records older than 30 days"]),
             ('[cluster.configs]\nlog.retention.ms = "1d"', False, ["In t: This deletes records older than 1 day"]),
-            ("[cluster]", True, ["In t: This deletes records older than 7 days"]),
+            ("[cluster]", True, [""]),
             ("[cluster.configs]\nnebula.tier.grace.ms = 0", False, ["This deletes the objects"]),
         ):
             found = [each.deletes for each in changes(text, state, prune)]
@@ -138,7 +138,7 @@ class DeletionTests(SynchronousTestCase):
 
     def test_a_change_without_a_safe_order_is_refused(self):
         """If this failed, records that both the old and the new state keep would be deleted."""
-        state = cluster({}, {"t": {"retention.ms": "-1"}})
+        state = cluster({"log.retention.ms": str(DAY)}, {"t": {"retention.ms": "-1"}})
         text = (
             "[cluster.configs]\nlog.retention.ms = -1\nlog.retention.bytes = 1\n[topics.t.configs]\nretention.bytes=-1"
         )

@@ -105,4 +105,4 @@ class KeptRecordTests(UpgradeCase):
         ran = []
         self.admin.run_jobs(lambda job: ran.append(job.value), "jobs", group="workers", timeout=2)
         self.assertEqual(ran, [b"unread"])
-        self.assertEqual(self.contents() | {"jobs": kept["jobs"]}, kept, "only the finished jobs may have expired")
+        self.assertEqual(self.contents(), kept)

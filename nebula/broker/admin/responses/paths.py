@@ -24,7 +24,7 @@ from nebula.broker.admin.responses.mirrors import MirroredResponse, MirrorsRespo
 from nebula.broker.admin.responses.partitions import HistoryResponse, MapResponse, RaftResponse
 from nebula.broker.admin.responses.schedules import SchedulesResponse, TopicSchedulesResponse
 from nebula.broker.admin.responses.tiers import TieredTopicResponse, TiersResponse
-from nebula.broker.admin.responses.topics import TopicResponse, TopicsResponse
+from nebula.broker.admin.responses.topics import RetentionStatus, TopicResponse, TopicsResponse
 from nebula.broker.admin.source import Query
 from nebula.broker.health.monitoring.types import StopResponse
 
@@ -106,6 +106,7 @@ class ApiDetailPages(TypedDict):
             "recurring": "`1` lists only rules",
         },
     ]
+    lifetime: ItemResponse[RetentionStatus]
     tiers: ItemResponse[TieredTopicResponse]
     groups: Annotated[
         ItemResponse[GroupResponse], {"current": "`1` measures the lag now, which reads a record of each partition"}

@@ -76,3 +76,17 @@ class TopicResponse(TypedDict):
     has_schedules: Annotated[bool, "whether it has a schedule topic"]
     may_publish: Annotated[bool, "whether you may publish to it from this console"]
     configs: Annotated[list[ConfigRow], "sorted by name"]
+
+
+class RetentionStatus(TypedDict):
+    """What will happen to a topic's records, and why."""
+
+    rule: Annotated[str, "a sentence that says which records are deleted, and by which config"]
+    text: Annotated[str, "that sentence, and the other fields in words"]
+    command: Annotated[str, "the command that limits the topic; empty if an age limit is no remedy for it"]
+    bytes: Annotated[int, "the size of all replicas, except those on `silent_nodes`"]
+    silent_nodes: Annotated[list[str], "the nodes with replicas that have not responded"]
+    oldest_s: Annotated[float | None, "the age of the oldest record; null if none is known"]
+    unknown_partitions: Annotated[int, "the partitions whose records are unknown"]
+    delayed_by: Annotated[list[str] | None, "the groups without which more would be deleted now; null if unknown"]
+    other_groups: Annotated[int, "further such groups, which are hidden from the user or exceed 100"]

@@ -16,7 +16,6 @@ from nebula.broker.health.monitoring.verdict import (
 )
 from nebula.broker.health.problem_kinds import ProblemKind
 from nebula.broker.health.problems import HealthProblem, is_minor
-from nebula.broker.upkeep.holds import with_merged_holds
 from nebula.errors.words import NEXT_UPGRADE_STEP, upgrade_in_progress
 from nebula.levels import NEWEST, level_of
 from nebula.model import NodeName
@@ -98,9 +97,9 @@ class ClusterAssessment:
                 if each["kind"] == ProblemKind.DISK and gauges["disk_full"]:
                     continue  # the verdict says that it is full already
                 # Each node measures a slightly different skew, so the texts of clock problems are not compared.
-                text = "" if each["kind"] == ProblemKind.CLOCK else name if "hold" in each else each["text"]
+                text = "" if each["kind"] == ProblemKind.CLOCK else each["text"]
                 unique.setdefault((each["kind"], each["about"], text), each)
-        return sorted(with_merged_holds(unique.values()), key=lambda each: (each["status"] != "bad", is_minor(each)))
+        return sorted(unique.values(), key=lambda each: (each["status"] != "bad", is_minor(each)))
 
     def lost(self) -> list[LostPartition]:
         """Find the leaderless partitions whose voters have no majority even when all nodes run."""

@@ -106,7 +106,6 @@ def _limit_problems(problems: Iterable[HealthProblem], node: NodeName) -> list[H
         text = f"{node} has {at_least}{format_count(count, 'more problem')} of the kind {kind!r}."
         todo = "Solve the listed problems; the next ones are then shown."
         listed.append({**worst, "about": f"(others on {node})", "text": text, "todo": todo})
-        listed[-1].pop("hold", None)
     return listed
 
 

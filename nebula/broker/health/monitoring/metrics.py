@@ -198,14 +198,11 @@ METRICS: dict[str, MetricInfo] = {
         ("group", "topic"),
         "Unfinished jobs of a share group that retention has deleted, reported by the partition's leader.",
     ),
-    "nebula_retention_held_bytes": MetricInfo(
-        "gauge",
-        ("topic", "group", "reason"),
-        "Bytes that a topic keeps beyond its `retention.ms`, in the partitions that this node leads. "
-        "The reason is `active_group`, `idle_group`, `dead_letters` or `no_group`.",
+    "nebula_topic_growth_bytes_per_day": MetricInfo(
+        "gauge", ("topic",), "The growth of a topic's replicas on this node: the smaller one of the last two days."
     ),
-    "nebula_retention_growth_bytes_per_day": MetricInfo(
-        "gauge", ("topic",), "The growth of those partitions, measured over `retention.ms`."
+    "nebula_disk_full_seconds": MetricInfo(
+        "gauge", (), "The time until that growth fills the disk. It is missing while no topic is known to fill it."
     ),
     "nebula_reactor_stall_seconds_max": MetricInfo(
         "gauge", (), "Longest event-loop stall in the last one to two minutes."

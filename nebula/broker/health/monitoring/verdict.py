@@ -105,7 +105,7 @@ def verdict(
     if full:
         effect = "other nodes have taken over the partitions that they replicate"
         if len(full) >= len(nodes) - len(missing):
-            effect = "no writes are accepted"
+            effect = "producers are refused"
         elif blocked:
             effect = f"{format_partitions(blocked)} cannot accept writes"
         subject = f"The disks of {join_names(full)} are" if len(full) > 1 else f"The disk of {full[0]} is"

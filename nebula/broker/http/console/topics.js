@@ -1,17 +1,19 @@
 // @ts-check
 /** Topics, and one topic with its records, partitions, groups and settings. */
 
-import { html, useState } from "./vendor/preact.js";
+import { html, useEffect, useState } from "./vendor/preact.js";
 import { Configs } from "./configs.js";
 import { bytes, clock, count, plural, quoted, short, span } from "./format.js";
 import { Resend } from "./queues.js";
 import { Records } from "./records.js";
 import { ask, to, useRoute } from "./route.js";
-import { useWatch } from "./store.js";
+import { get, useWatch } from "./store.js";
 import { Ask, Command, List, State, Table, Tabs, TopicTabs, HealthProblems, Who, Window, Wrong, NoRight, lazy } from "./ui.js";
 
 /** Whether a topic has one of the names that dead letter topics have by default. @param {string} topic */
 const holdsDeadLetters = (topic) => topic.startsWith("dlq.") || topic.endsWith("-dead");
+
+const LIFETIME_MS = 15_000;
 
 const Publish = lazy(() => import("./publish.js").then((module) => module.Publish));
 const TopicSchedules = lazy(() => import("./schedules.js").then((module) => module.TopicSchedules));
@@ -125,13 +127,27 @@ function Topic({ name, tab, cluster }) {
   const source = config("nebula.mirror").split("/")[0];
   return html`<div class="title"><h1>${name}</h1><small>${plural(count_, "partition")} on ${plural(topic.replicas, "node")}, <span title="Transactions and scheduled deliveries also take offsets for their markers.">${sum("records") === 1 ? "1 offset" : `${short(sum("records"))} offsets`}</span>, ${bytes(sum("bytes"))}${tiered ? " on disk" : ""}, ${short(sum("published_per_s"))} published/s</small>
       ${topic.state !== "ok" && html`<${State} is=${topic.state} />`}<span class="row" style="margin-left:auto">${publishes && html`<button type="button" class="main" onClick=${() => (setLike(null), setOpen("publish"))}>Publish</button>`}${writes && holdsDeadLetters(name) && html`<button type="button" onClick=${() => setOpen("resend")}>Send back…</button>`}<button type="button" onClick=${() => setOpen("copy")}>Copy as…</button></span></div>
-    ${cluster.troubles && html`<${HealthProblems} rows=${cluster.troubles.filter(({ kind, about }) => (["restore", "retention"].includes(kind) ? about === name : kind === "transaction" && about.replace(/-\d+$/, "") === name))} />`}
+    ${cluster.troubles && html`<${HealthProblems} rows=${cluster.troubles.filter(({ kind, about }) => (kind === "restore" ? about === name : kind === "transaction" && about.replace(/-\d+$/, "") === name))} />`}
+    <${Lifetime} name=${name} configs=${JSON.stringify(topic.configs)} />
     ${source && html`<p class="note" style="margin-bottom:16px">This topic is a mirror of ${cluster.troubles ? html`<a href=${to(["mirrors", source])}>${source}</a>` : source}. It accepts producers once the mirror is promoted.</p>`}
     <${Tabs} label=${name} at=${tab} tabs=${TABS.filter(([one]) => (one !== "tiers" || tiered) && (one !== "schedules" || topic.has_schedules)).map(([one, said]) => [one, said, to(["topics", name, ...(one === "records" ? [] : [one])])])} />
     ${tab === "partitions" ? html`<${Partitions} topic=${topic} />${writes && !topic.internal && html`<p style="margin-top:20px"><button type="button" onClick=${() => setOpen("grow")}>Add partitions…</button></p>`}` : tab === "schedules" ? html`<${TopicSchedules} name=${name} writes=${writes} />` : tab === "tiers" ? html`<${TopicTiers} name=${name} cluster=${cluster} />` : tab === "groups" ? html`<${Groups} topic=${topic} />` : tab === "settings" ? html`<${Settings} topic=${topic} writes=${writes} />`
       : html`<${Records} key=${name} topic=${name} partitions=${count_} published=${published} again=${publishes ? (record) => (setLike(record), setOpen("publish")) : undefined} resend=${writes ? () => setOpen("resend") : undefined} />`}
     ${open === "grow" && html`<${Grow} topic=${name} present=${count_} close=${() => setOpen("")} />`}${open === "resend" && html`<${Resend} topic=${name} close=${() => setOpen("")} />`}
     ${open === "publish" && html`<${Publish} topic=${name} partitions=${count_} like=${like} done=${() => setPublished(published + 1)} close=${() => setOpen("")} />`}${open === "copy" && html`<${CopyAs} topic=${name} query=${query} close=${() => setOpen("")} />`}`;
+}
+
+/** What will happen to the records. The nodes work that out for each request, so it is asked for only now and then. @param {{name: string, configs: string}} props */
+function Lifetime({ name, configs }) {
+  const [text, setText] = useState("");
+  useEffect(() => {
+    const stop = new AbortController();
+    const load = () => get(`/api/lifetime/${encodeURIComponent(name)}`, stop.signal).then((status) => setText(status.text), (error) => stop.signal.aborted || setText(error.code === "NEB-3103" ? "" : "What will happen to the records is unknown right now."));
+    const timer = setInterval(load, LIFETIME_MS);
+    load();
+    return () => (stop.abort(), clearInterval(timer));
+  }, [name, configs]);
+  return text && html`<p class="soft lifetime" style="margin-bottom:16px">${text}</p>`;
 }
 
 /** The page. @param {{cluster: any}} props */

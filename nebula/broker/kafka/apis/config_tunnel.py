@@ -28,7 +28,7 @@ OPERATION_PREFIX = "nebula.do/"
 """The config name prefix of administrative operations. The operation's name follows."""
 REPORT_PREFIX = "nebula.api/"
 """The config name prefix of reports. A path below /api follows, with its parameters."""
-TOPIC_REPORT_PREFIXES = REPORT_PREFIX + "scheduled/", REPORT_PREFIX + "retention/"
+TOPIC_REPORT_PREFIXES = tuple(REPORT_PREFIX + each for each in ("scheduled/", "retention/", "released/", "lifetime/"))
 """The reports that may also be requested as configs of a topic.
 They check the permissions on their topics themselves."""
 JOBS_PATH = "jobs/"

@@ -33,6 +33,7 @@ from nebula.broker.kafka.apis.config_codes import (
     SOURCE_TOPIC,
     TYPES,
 )
+from nebula.broker.kafka.apis.config_guards import NODE_STATE, guarded_edits, knows_nebula
 from nebula.broker.kafka.apis.config_tunnel import (
     JOBS_PATH,
     OPERATION_PREFIX,
@@ -46,6 +47,7 @@ from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.operations import AdminOperations
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.broker.kafka.rows import Rows, echoing_row
+from nebula.broker.queues.letter_topics import default_letter_topic
 from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.broker.settings import NodeSettings
 from nebula.cluster.access.acls import Operation
@@ -61,14 +63,15 @@ from nebula.cluster.config_edits import (
     topic_defaults,
     validate_topic,
 )
-from nebula.cluster.configs import DEFINITIONS, BadConfig, Definition
+from nebula.cluster.configs import DEFINITIONS, MIN_TOMBSTONE_MS, BadConfig, Definition
 from nebula.cluster.group_configs import GROUPS, LETTERS_TO, cluster_name, in_effect, validate_defaults, validate_group
 from nebula.cluster.groups import GroupError
 from nebula.cluster.mirrors import MIRROR, PROMOTED
 from nebula.cluster.schedules import following_edits, validate_schedule_configs
+from nebula.cluster.state import ClusterState
 from nebula.cluster.tiering import validate_tiering
-from nebula.cluster.topics import Topic, validate_name
-from nebula.records.letters import letter_sources, letter_topic
+from nebula.cluster.topics import Topic, preset_configs, validate_name
+from nebula.records.letters import letter_sources
 from nebula.records.retries import RetryOwner
 from nebula.wire import bodies, errors
 
@@ -116,7 +119,9 @@ class ConfigApi:
         async def describe(wanted: bodies.DescribeConfigsRequestResources) -> bodies.DescribeConfigsResponseResults:
             kind, keys = wanted["resource_type"], dict.fromkeys(wanted["configuration_keys"] or ())
             configs = [
-                row for row in self._configs(kind, wanted["resource_name"], keys) if not keys or row["name"] in keys
+                row
+                for row in self._configs(kind, wanted["resource_name"], keys, caller)
+                if not keys or row["name"] in keys
             ]
             for config in configs:
                 if not body.get("include_synonyms"):
@@ -134,7 +139,9 @@ class ConfigApi:
 
         return await self.DESCRIBED.each(body, describe)
 
-    def _configs(self, kind: int, name: str, keys: Collection[str]) -> Iterable[bodies.DescribeConfigsResponseConfigs]:
+    def _configs(
+        self, kind: int, name: str, keys: Collection[str], caller: Caller
+    ) -> Iterable[bodies.DescribeConfigsResponseConfigs]:
         """All configs of a resource. `keys`: those that are asked for; none for all.
 
         :raises NebulaError: there is no such resource.
@@ -144,7 +151,7 @@ class ConfigApi:
             topic = self.cluster.topic(name)
             if topic is None:
                 raise UnknownTopic(f"unknown topic {name}")
-            return topic_configs(topic.own, self.cluster.state.cluster_configs)
+            return topic_configs(topic.own, preset_configs(name, topic.own), self.cluster.state, caller)
         if kind == RESOURCE_BROKER:
             self._check_broker_id(name)
             return self._broker_configs(name)
@@ -170,7 +177,7 @@ class ConfigApi:
         """A group's configs, including defaults. The group need not exist."""
         cluster, own_configs = self.cluster.state.cluster_configs, self.cluster.state.group_configs.get(name, {})
         effective, node_defaults, rows = in_effect(own_configs, cluster), usual_configs(self.settings), []
-        node_defaults[LETTERS_TO.name] = letter_topic(name)
+        node_defaults[LETTERS_TO.name] = default_letter_topic(name, self.cluster)
         for key, definition in sorted(GROUPS.items()):
             chain = [_synonym(key, effective[key], SOURCE_GROUP)] if key in own_configs else []
             if key in (inherited := in_effect({}, cluster)):
@@ -205,7 +212,7 @@ class ConfigApi:
             key = definition.name
             chain = [_synonym(key, own_configs[key], SOURCE_BROKER)] if key in own_configs else []
             chain += [_synonym(key, cluster[key], SOURCE_CLUSTER)] if key in cluster else []
-            rows.append(_row(definition, [*chain, _synonym(key, definition.default, SOURCE_DEFAULT)]))
+            rows.append(_row(definition, [*chain, _synonym(key, _default(definition, state), SOURCE_DEFAULT)]))
         rows += [_static_row(static) for static in static_configs(self.settings, self.cluster, self.listeners)]
         return sorted(rows, key=lambda row: row["name"])
 
@@ -215,8 +222,7 @@ class ConfigApi:
         return await self._alter(body, _incremental_edit, caller)
 
     async def alter_configs(self, body: bodies.AlterConfigsRequest, version: int, caller: Caller) -> Any:
-        """Handle the legacy AlterConfigs: configs that are not named are reset to their defaults.
-        Nebula's own configs stay, because Kafka's tools do not know them, and many of them protect records."""
+        """Handle the legacy AlterConfigs: configs that are not named are reset to their defaults."""
         return await self._alter(body, _replacement, caller)
 
     async def _alter(self, body: Any, plan: Callable[[Any, str, str], EditConfigs], caller: Caller) -> Any:
@@ -254,9 +260,7 @@ class ConfigApi:
         _check_names(resource["configs"])
         (kind, current, known), state = self._target(resource), self.cluster.state
         edit = plan(resource["configs"], kind, resource["resource_name"])
-        if edit.replace:
-            kept = ((name, "set", value) for name, value in current.items() if name.startswith("nebula.") and value)
-            edit = replace(edit, edits=(*kept, *edit.edits))
+        edit = replace(edit, edits=guarded_edits(edit, current, knows_nebula(caller)))
         after = apply_edits({} if edit.replace else current, edit.edits, known)
         if kind == "topic":
             check_mirror_unchanged(current, after)
@@ -265,11 +269,11 @@ class ConfigApi:
                     self.authorizer.require(caller, operation, Resource.TOPIC, edit.name)
             unlisted = sorted({*letter_sources(current)}.difference(letter_sources(after)))
             self.authorizer.require(caller, Operation.READ, Resource.TOPIC, *unlisted)  # their copies become readable
-            _check_mirror_compaction(state.topics.topics[edit.name], {**state.topics.defaults, **after})
+            in_force = state.topics.in_force(edit.name, after)
+            _check_mirror_compaction(state.topics.topics[edit.name], in_force)
             if state.topics.topics[edit.name].holds_schedules:
                 validate_schedule_configs(edit.name, after)
             validate_topic(after, state.cluster_configs, state.level, current)
-            in_force = {**state.topics.defaults, **after}
             validate_tiering(edit.name, current, in_force, bool(self.settings.tier))
             schedules = state.topics.schedules_of(edit.name)
             if schedules is not None and (following := following_edits(schedules, current, after)):
@@ -378,16 +382,24 @@ def _synonym(name: str, value: str, source: int) -> bodies.DescribeConfigsRespon
 
 
 def topic_configs(
-    own: Mapping[str, str], cluster: Mapping[str, str]
+    own: Mapping[str, str], preset: Mapping[str, str], state: ClusterState, caller: Caller
 ) -> Iterable[bodies.DescribeConfigsResponseConfigs]:
-    """All configs of a topic: its own, the cluster's default, the built-in one."""
+    """All configs of a topic, each with its own value, its preset, the cluster's default and the built-in one."""
     for name, definition in sorted(DEFINITIONS.items()):
+        if name in NODE_STATE and not knows_nebula(caller):
+            continue
         broker_name = definition.broker or name
         chain = [_synonym(name, own[name], SOURCE_TOPIC)] if name in own else []
-        if broker_name in cluster:
-            chain.append(_synonym(broker_name, cluster[broker_name], SOURCE_CLUSTER))
-        chain.append(_synonym(broker_name, definition.default, SOURCE_DEFAULT))
+        if name not in preset and broker_name in state.cluster_configs:
+            chain.append(_synonym(broker_name, state.cluster_configs[broker_name], SOURCE_CLUSTER))
+        chain.append(_synonym(broker_name, preset.get(name, _default(definition, state)), SOURCE_DEFAULT))
         yield _row(definition, chain, read_only=name in (MIRROR, PROMOTED))
+
+
+def _default(definition: Definition, state: ClusterState) -> str:
+    """The described default. Nodes, backups and mirrors of 0.8.0 would misread that for tombstones."""
+    is_too_new = definition.new_values and not state.finalized(definition.level_for(definition.default))
+    return str(MIN_TOMBSTONE_MS) if is_too_new else definition.default
 
 
 def _static_row(static: StaticConfig) -> bodies.DescribeConfigsResponseConfigs:

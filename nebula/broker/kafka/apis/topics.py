@@ -1,6 +1,6 @@
 """The APIs that create and delete topics, add partitions, reassign replicas and elect leaders."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cache
 from typing import Any
@@ -23,6 +23,7 @@ from nebula.broker.control.creation import (
 )
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
+from nebula.broker.kafka.apis.config_guards import without_unset
 from nebula.broker.kafka.apis.configs import check_mirror_unchanged, topic_configs
 from nebula.broker.kafka.calls import elect_preferred_leaders
 from nebula.broker.kafka.connection import Caller
@@ -39,7 +40,7 @@ from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.commands import AddPartitions, DeleteTopic, Reassign
 from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.schedules import ONE_PARTITION
-from nebula.cluster.topics import COORDINATED, MAX_PARTITIONS, PartitionPlacement, Topic
+from nebula.cluster.topics import COORDINATED, MAX_PARTITIONS, PartitionPlacement, Topic, preset_configs
 from nebula.model import GroupID, NebulaError, NodeName
 from nebula.records.schedules import target_of
 from nebula.wire import bodies, errors
@@ -89,7 +90,9 @@ class TopicApi:
                 body, errors.POLICY_VIOLATION, f"One request can create at most {MAX_PARTITIONS:,} partitions."
             )
         load = count_leaderships(state)
-        described = cache(lambda *own: list(topic_configs(dict(own), state.cluster_configs)))
+        described: Callable[..., Any] = cache(
+            lambda own, preset: list(topic_configs(dict(own), dict(preset), state, caller))
+        )
 
         async def create(wanted: bodies.CreateTopicsRequestTopics) -> bodies.CreateTopicsResponseTopics:
             row: bodies.CreateTopicsResponseTopics = {"topic_config_error_code": 0}
@@ -99,7 +102,7 @@ class TopicApi:
                 wanted["num_partitions"],
                 wanted["replication_factor"],
                 [(each["partition_index"], each["broker_ids"]) for each in wanted["assignments"]],
-                {config["name"]: config["value"] for config in wanted["configs"]},
+                without_unset({config["name"]: config["value"] for config in wanted["configs"]}),
                 load,
             )
             check_mirror_unchanged({}, command.configs)
@@ -110,7 +113,9 @@ class TopicApi:
             if not self.authorizer.may(caller, Operation.DESCRIBE_CONFIGS, Resource.TOPIC, name):
                 return {**row, "topic_config_error_code": errors.TOPIC_AUTHORIZATION_FAILED}
             if count <= MAX_DESCRIBED_TOPICS:
-                row["configs"] = described(*command.configs.items())
+                row["configs"] = described(
+                    tuple(command.configs.items()), tuple(preset_configs(name, command.configs).items())
+                )
             return {
                 **row,
                 "num_partitions": len(command.partitions),

@@ -3,8 +3,6 @@
 from collections.abc import Callable, Iterable, Iterator
 from functools import partial
 
-from twisted.internet.defer import Deferred
-
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.membership import ClusterMembership
 from nebula.broker.control.securing import open_to
@@ -56,7 +54,7 @@ class MonitoringService(NodeService):
         clock, view = env.clock, membership.view
         replicas.listen(observer)
         self.lag = LagWatch(broker.groups, broker.shares.states, view, replicas, peers, clock)
-        broker.groups.sweeps.find_empty = lambda topics: Deferred.fromCoroutine(self.lag.empty_topics(topics))
+
         self.health_checks = HealthChecks(
             clock=clock,
             cluster=view,

@@ -4,7 +4,6 @@ from collections.abc import Iterable, Iterator
 
 from nebula.broker.admin.retention_preview import RetentionPreview
 from nebula.broker.control.view import ClusterView
-from nebula.broker.coordinators.calls import find_consumed_offsets
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
 from nebula.broker.disk.data_directory import DataDirectory
 from nebula.broker.health.problems import HealthProblem
@@ -30,7 +29,7 @@ class UpkeepService(NodeService):
         broker: ServiceHost,
         data: DataDirectory,
     ) -> None:
-        self._replicas, self._view, self._calls = host.replicas, view, peers.peer_calls
+        self._replicas, self._view = host.replicas, view
         self._thread = env.new_thread()
         self._consumed = ConsumedRounds(
             broker.groups, broker.shares.states, view, peers, env.clock, lambda: self.upkeep.retention.arrivals
@@ -44,15 +43,20 @@ class UpkeepService(NodeService):
             consumed=self._consumed.ask,
             queued_files=lambda: data.background.queued,
             memory=broker.memory,
+            free=data.space.free,
         )
-        self._preview = RetentionPreview(view, host.replicas, self._calls, env.clock, self._consumed.ask)
+        self.preview = RetentionPreview(
+            view, host.replicas, peers.peer_calls, env.clock, self._consumed, broker.authorizer
+        )
 
     def serve_peers(self) -> None:
-        find_consumed_offsets.serve(self._calls, self._consumed.here)
-        self._preview.serve_peers()
+        self._consumed.serve_peers()
+        self.preview.serve_peers()
 
     def operations(self) -> Iterator[AdminOperation]:
-        yield AdminReport("retention/", ReportAcl.ALTER_TOPIC_CONFIGS, self._preview.report)
+        yield AdminReport("retention/", ReportAcl.ALTER_TOPIC_CONFIGS, self.preview.with_configs)
+        yield AdminReport("released/", ReportAcl.DESCRIBE_TOPIC, self.preview.without_groups)
+        yield AdminReport("idle-groups/", ReportAcl.BY_CONTENT, self.preview.idle_groups)
 
     def tick(self) -> None:
         if self._view.caught_up:

@@ -382,7 +382,7 @@ class VerdictTests(SynchronousTestCase):
         self.assertIn("The disk of n1 is full: other nodes have taken over", self.said(full, health())[1])
         all_full = [node._replace(disk_full=True) for node in UP]
         self.assertEqual(
-            self.said(all_full, health())[1], "The disks of n1, n2 and n3 are full: no writes are accepted."
+            self.said(all_full, health())[1], "The disks of n1, n2 and n3 are full: producers are refused."
         )
         verdict_of = verdict(UP, [], [], [], [*disk_usage_problems("n1", 5, 100)])
         self.assertEqual((verdict_of["status"], verdict_of["text"]), ("warn", "The disk of n1 (95%) is filling up."))

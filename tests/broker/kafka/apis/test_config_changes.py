@@ -95,7 +95,8 @@ class ConfigChangeTests(ApiTestCase):
         for policy in ("compact", "delete,compact"):
             self.assert_errors(self.alter({"cleanup.policy": policy}, RESOURCE_TOPIC, "copy"), errors.INVALID_CONFIG)
         self.assert_errors(self.alter({"log.cleanup.policy": "compact"}, RESOURCE_BROKER, ""), errors.INVALID_REQUEST)
-        self.assert_errors(self.alter({MIRROR: None}, RESOURCE_TOPIC, "copy", DELETE), errors.INVALID_CONFIG)
+        self.assert_errors(self.alter({MIRROR: None}, RESOURCE_TOPIC, "copy", DELETE), errors.INVALID_REQUEST)
+        self.assert_errors(self.alter({MIRROR: ""}, RESOURCE_TOPIC, "copy"), errors.INVALID_CONFIG)
         self.assert_ok(self.ask("AlterConfigs", resources=[resource({}, name="copy")]))
         self.assertIn(MIRROR, self.state.topics.topics["copy"].own)
         for name in ("copy", "table"):

@@ -131,6 +131,9 @@ class Process:
 
     # ── nebula.broker.disk.system.System ────────────────────────────────────────────────────────────────────────────
 
+    def max_ballast_bytes(self, path: str) -> int:
+        return 4 << 20
+
     def is_in_memory(self, path: str) -> bool:
         return False
 

@@ -110,7 +110,7 @@ class OutputWorld(JobCluster):
         self.run_for(1.0)
 
     def _stay_away(self) -> None:
-        """All programs die while their outputs are refused, and return after the default retention has passed."""
+        """All programs die while their outputs are refused, and return after two weeks."""
         self.do(self.admin.alter_topic_configs(TARGET, {"max.message.bytes": "200"}))
         self.send(SOURCE, ["healthy"] * 5)
         self.run_for(1.0)

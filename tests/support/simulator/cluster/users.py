@@ -194,7 +194,7 @@ class GroupReader(User):
     def _allow_earlier_deletions(self, reads: GroupReads, tp: TopicPartition) -> None:
         """A first commit keeps no records from the retention checks that began before it, even if one still runs."""
         leaders = [
-            (member, node, node.upkeep.retention._next)
+            (member, node, node.upkeep.retention._began_at)
             for member in self.cluster.members.values()
             if (node := member.node) is not None and tp in node.replicas.leading.values()
         ]
@@ -202,8 +202,8 @@ class GroupReader(User):
         def have_checks_ended() -> bool:
             reads.asked = max(reads.asked, self._log_start(tp))
             return not any(
-                member.node is node and node.upkeep.retention._running and node.upkeep.retention._next == next_check
-                for member, node, next_check in leaders
+                member.node is node and node.upkeep.retention._running and node.upkeep.retention._began_at == began
+                for member, node, began in leaders
             )
 
         if not have_checks_ended():

@@ -1,13 +1,16 @@
-"""Weeks in the life of a cluster whose retention nobody has set. All clocks jump forward together, days at a time.
+"""Weeks in the life of a cluster with each kind of retention. All clocks jump forward together, days at a time.
 
 Between the jumps, records arrive with current or old timestamps, groups read or are deleted, and nodes fail.
-A model of arrivals and positions gives these invariants, which are checked on all replicas after each step:
+A model of arrivals and positions gives these invariants, which are checked after each step:
 
-1. A record is deleted only when a week has passed since its arrival, and every group of its topic has finished it.
-2. A topic without a group, and a dead letter topic, lose nothing.
-3. A group loses its offsets only after a week without use, and only when its topic was empty.
+1. A topic without a config loses nothing, whoever has read it.
+2. With `nebula.retention.consumed`, a record is deleted only when it has the minimum age, and every group of its topic
+   has passed it. A topic without a group loses nothing.
+3. With a limit, a record is deleted only when it is beyond it. A group that reads the topic delays that by a week.
+4. Such a record is gone by the deadline of docs/erasure.md, also in a compacted topic whose other keys are updated.
+5. No group loses its offsets.
 
-At the end, all that is old and finished must be gone, and each topic that is kept must be reported.
+At the end, all records that the groups have passed must be gone from the topics of invariant 2.
 """
 
 from dataclasses import replace
@@ -20,8 +23,19 @@ from tests.support.simulator.cluster.settled import unsettled
 DAY_S = 86_400
 WEEK_S = 7 * DAY_S
 ORDERS = TopicPartition("orders", 0), TopicPartition("orders", 1)
-JOBS, UNREAD, LETTERS = (TopicPartition(name, 0) for name in ("jobs", "unread", "orders-dead"))
-PARTITIONS = *ORDERS, JOBS, UNREAD, LETTERS
+LIMIT_S = 3 * DAY_S
+DEADLINE_S = 3 * LIMIT_S + WEEK_S
+"""The formula of docs/erasure.md, without the seconds of the checks."""
+CONFIGS = {
+    "orders": {"nebula.retention.consumed": WEEK_S * 1000},
+    "jobs": {"nebula.retention.consumed": True},
+    "unread": {"nebula.retention.consumed": True},
+    "history": {},
+    "limited": {"retention.ms": LIMIT_S * 1000},
+    "table": {"retention.ms": LIMIT_S * 1000, "cleanup.policy": "compact,delete", "min.cleanable.dirty.ratio": 0.01},
+}
+JOBS, UNREAD, HISTORY, LIMITED, TABLE = (TopicPartition(name, 0) for name in list(CONFIGS)[1:])
+PARTITIONS = *ORDERS, JOBS, UNREAD, HISTORY, LIMITED, TABLE
 SETTLE_S = 3.0
 """Seconds in which the nodes agree on the time, and make a retention check and a sweep."""
 
@@ -34,7 +48,9 @@ class Weeks(Scene):
         self.arrivals: dict[TopicPartition, list[float]] = {tp: [] for tp in PARTITIONS}
         self.positions: dict[str, dict[TopicPartition, int]] = {}
         """The offsets of the consumer groups of "orders"."""
-        self.used_s: dict[str, float] = {}
+        self.stuck_at, self.stuck_s = 0, 0.0
+        """The offset of the group of "limited", and the time of its latest commit there."""
+        self.rebuilt_s = 0.0
         self.finished_jobs: set[int] = set()
         self.allowed = dict.fromkeys(PARTITIONS, 0)
         """The highest log start that the invariants have allowed so far."""
@@ -44,8 +60,8 @@ class Weeks(Scene):
         return EPOCH_S + self.clock.now + self.clock.skipped_s
 
     def live(self, steps: int) -> None:
-        for name in {tp.topic: None for tp in PARTITIONS}:
-            self.do(self.admin.create_topic(name, sum(tp.topic == name for tp in PARTITIONS), 3))
+        for name, configs in CONFIGS.items():
+            self.do(self.admin.create_topic(name, sum(tp.topic == name for tp in PARTITIONS), 3, configs=configs))
         self.work(0)
         actions = [self.arrive, self.read, self.jump] * 3 + [self.work, self.delete_group, self.fail_a_node]
         for action in (self.arrive, *self.rng.choices(actions, k=steps)):
@@ -60,16 +76,19 @@ class Weeks(Scene):
         for tp in PARTITIONS:
             arrival_s, age_s = self.now_s, self.rng.choice((0, 30 * DAY_S))
             stamp_ms = int((arrival_s - age_s) * 1000)
-            (stored,) = self.do(self.admin.publish(tp.topic, None, b"v", partition=tp.partition, timestamp_ms=stamp_ms))
+            key = "updated" if self.arrivals[tp] else "first"
+            (stored,) = self.do(self.admin.publish(tp.topic, key, b"v", partition=tp.partition, timestamp_ms=stamp_ms))
             self.arrivals[tp] += [arrival_s] * (stored["offset"] + 1 - len(self.arrivals[tp]))
 
     def read(self) -> None:
         tp = self.rng.choice(ORDERS)
         self.commit(self.rng.choice("ab"), tp, self.rng.choice((len(self.arrivals[tp]), self.log_starts()[tp])))
-        self.do(self.admin.reset_group("viewer", LETTERS.topic, "latest"))
+        self.do(self.admin.reset_group("stuck", HISTORY.topic, "latest"))
+        if self.rng.random() < 0.7:  # otherwise the group seems to have moved to the other topic
+            self.stuck_at, self.stuck_s = self.log_starts()[LIMITED], self.now_s
+            self.do(self.admin.reset_group("stuck", LIMITED.topic, self.stuck_at))
 
     def commit(self, group: str, tp: TopicPartition, offset: int) -> None:
-        self.used_s[group] = self.now_s
         self.do(self.admin.reset_group(group, tp.topic, offset, [tp.partition]))
         (self.positions[group],) = self.do(self.admin.group_offsets(group))
 
@@ -97,7 +116,8 @@ class Weeks(Scene):
 
     def fail_a_node(self) -> None:
         member = self.rng.choice(list(self.members.values()))
-        self.rng.choice((member.kill, member.cut_power, member.wipe, member.restart))()
+        (fault := self.rng.choice((member.kill, member.cut_power, member.wipe, member.restart)))()
+        self.rebuilt_s = self.now_s if fault == member.wipe else self.rebuilt_s
         self.run_for(SETTLE_S)
         self.heal()
 
@@ -120,20 +140,33 @@ class Weeks(Scene):
             for tp in PARTITIONS
         }
 
+    def count_older(self, tp: TopicPartition, age_s: float) -> int:
+        return sum(arrival_s < self.now_s - age_s for arrival_s in self.arrivals[tp])
+
+    def deletable(self) -> dict[TopicPartition, int]:
+        """The log starts that invariants 1 to 3 allow now."""
+        found = dict.fromkeys(PARTITIONS, 0)
+        for tp in ORDERS:
+            passed = min((each.get(tp, 0) for each in self.positions.values()), default=0)
+            found[tp] = min(passed, self.count_older(tp, WEEK_S))
+        found[JOBS] = min({*range(len(self.arrivals[JOBS]) + 1)} - self.finished_jobs)
+        found[LIMITED], found[TABLE] = (self.count_older(tp, LIMIT_S) for tp in (LIMITED, TABLE))
+        if self.stuck_s > self.now_s - WEEK_S:
+            found[LIMITED] = min(found[LIMITED], max(self.stuck_at, self.count_older(LIMITED, LIMIT_S + WEEK_S)))
+        return found
+
     def check(self) -> None:
-        listed = {each.name for each in self.do(self.admin.groups())[0]} if self.positions else set()
         starts = self.log_starts()
-        finished = {tp: min((each.get(tp, 0) for each in self.positions.values()), default=0) for tp in ORDERS}
-        finished[JOBS] = min({*range(len(self.arrivals[JOBS]) + 1)} - self.finished_jobs)
-        for tp in PARTITIONS:
-            old = sum(arrival_s < self.now_s - WEEK_S for arrival_s in self.arrivals[tp])
-            self.allowed[tp] = max(self.allowed[tp], min(old, finished.get(tp, 0)))
+        for tp, offset in self.deletable().items():
+            self.allowed[tp] = max(self.allowed[tp], offset)
             if starts[tp] > self.allowed[tp]:
-                self.fail(f"{tp} begins at {starts[tp]}; {old} records are old, and {finished.get(tp, 0)} finished")
-        for group in sorted(self.positions.keys() - listed):
-            del self.positions[group]
-            if self.used_s[group] > self.now_s - WEEK_S or any(starts[tp] < len(self.arrivals[tp]) for tp in ORDERS):
-                self.fail(f"the group {group} has lost its offsets")
+                self.fail(f"{tp} begins at {starts[tp]}, but only the records before {self.allowed[tp]} may be deleted")
+        for tp, deadline_s in (LIMITED, DEADLINE_S), (TABLE, DEADLINE_S - WEEK_S):
+            if self.rebuilt_s < self.now_s - deadline_s:
+                overdue = self.count_older(tp, deadline_s)
+                self.wait(f"{tp} is erased up to {overdue}", lambda: self.log_starts()[tp] >= overdue, 5, every=50)
+        if self.positions and (lost := self.positions.keys() - {each.name for each in self.do(self.admin.groups())[0]}):
+            self.fail(f"the groups {lost} have lost their offsets")
         self._count()
 
     def finish(self) -> None:
@@ -147,10 +180,5 @@ class Weeks(Scene):
         for _ in range(2):  # the newest replica may count from its copy
             self.jump(8)
             self.check()
-        ends = {tp: len(self.arrivals[tp]) * (tp not in (UNREAD, LETTERS)) for tp in PARTITIONS}
+        ends = {tp: len(self.arrivals[tp]) * (tp not in (UNREAD, HISTORY)) for tp in PARTITIONS}
         self.wait("finished records are deleted", lambda: self.log_starts() == ends, 10, every=50)
-        self.wait("the kept topics are reported", lambda: self.reported() == {UNREAD[0], LETTERS[0]}, 10, every=50)
-
-    def reported(self) -> set[str]:
-        problems = (each for member in self.members.values() for each in member.node.health_checks.all())
-        return {each["about"] for each in problems if each["kind"] == "retention"}

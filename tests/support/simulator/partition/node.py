@@ -75,8 +75,8 @@ class SimulatedNode:
         world, disk = self.world, self.disk
         self.heard = {}
         self.peer_calls = calls_through(self.call, self.voter.node)
-        self._space = Space(disk, f"/{self.voter.node}", ballast=BALLAST, room=ROOM)
-        self._space.hold()
+        self._space = Space(disk, f"/{self.voter.node}", ballast=BALLAST, margin=ROOM)
+        self._space.begin()
         environment = ReplicaEnvironment(
             disk=disk,
             directory=f"/{self.voter.node}",

@@ -1,14 +1,12 @@
-"""Retention that nobody has set, the arrival of records, and the report of topics that are kept beyond their age."""
+"""How long records and tombstones stay in a real log: by their groups, their arrival, and the topic's purpose."""
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.health.monitoring.health_checks import _limit_problems
 from nebula.broker.upkeep.deleted_jobs import QueuePosition
-from nebula.broker.upkeep.holds import hold_problem, with_merged_holds
 from nebula.cluster.cleaning import NeededOffsets
 from nebula.records.record import build_batch
 from tests.broker.replicas.test_transactions import finish, record
-from tests.broker.upkeep.node import START_MS, UpkeepNode
+from tests.broker.upkeep.node import START_MS, UpkeepNode, records_in
 
 TIER = "quick"
 
@@ -27,87 +25,66 @@ class RetentionTestCase(SynchronousTestCase):
         self.node.maintain()
         return self.node.replica(topic).log_start
 
-    def holds(self):
-        return [(topic, hold["reason"], hold["group"]) for topic, hold in self.node.upkeep.retention.holds()]
 
+class GroupTests(RetentionTestCase):
+    def test_the_clusters_deletion_of_passed_records(self):
+        """If this failed, 0.8.0's cleaning would not come back, or a reader of dead letters would delete them."""
+        names = "t", "mails-dead", "dlq.g"
+        for name in names:
+            self.node.create(name)
+            self.node.segments(OLD, 0, topic=name)
+        self.assertEqual([self.start(FINISHED, name) for name in names], [0, 0, 0])
+        self.node.configure("", nebula_retention_consumed=str(7 * DAY_MS))
+        self.assertEqual([self.start(FINISHED, name) for name in names], [2, 0, 0])
 
-class HoldTests(RetentionTestCase):
-    def test_each_reason_is_reported_with_the_command_that_ends_it(self):
-        """If this failed, a topic would lose unread records, grow unnoticed, or get advice that does not help."""
-        for number, (needs, reason, group, config) in enumerate(
-            (
-                (NeededOffsets(True), "no_group", "", "retention.ms=7d"),
-                (NeededOffsets(True, 6, 1), "idle_group", "stopped", "retention.ms=7d"),
-                (NeededOffsets(True, 1, 0), "active_group", "running", "nebula.retention.groups=false"),
-            )
-        ):
-            self.node.create(topic := f"t{number}")
-            self.node.segments(OLD, OLD, 0, topic=topic)
-            self.assertEqual((self.start(needs, topic), self.holds()), (0, [(topic, reason, group)]))
-            (problem,), rows = self.node.upkeep.problems(), self.node.replica(topic).log.rows()
-            figures = problem["hold"]["bytes"], problem["hold"]["bytes_per_day"]
-            self.assertEqual(figures, (rows[0].size + rows[1].size, rows[2].size // 7))
-            self.assertIn(f"`nebula topic alter {topic} -c {config}`", problem["todo"])
-            self.assertIn(
-                ("nebula_retention_held_bytes", (topic, group, reason), figures[0]), self.node.upkeep.samples()
-            )
-            name, value = config.replace("7d", str(7 * DAY_MS)).split("=")
-            self.node.configure(topic, **{name: value})
-            self.assertEqual((self.start(needs, topic), self.holds()), (4, []))
-
-    def test_deleting_a_group_helps_only_beside_another(self):
-        """If this failed, the advice would be to delete a topic's last group, which releases nothing."""
+    def test_a_changed_limit_applies_at_once(self):
+        """If this failed, a lower limit would free no space until the next periodic check."""
         self.node.create("t")
-        self.node.segments(OLD, OLD, 0)
-        for needs in NeededOffsets(True, 6, 1), NeededOffsets(True, 1, 0):
-            self.start(needs)
-            (problem,) = self.node.upkeep.problems()
-            self.assertIn("and the topic has another group, delete it", problem["todo"])
-        self.assertEqual([self.start(needs) for needs in (NeededOffsets(True), FINISHED)], [0, 4])
+        self.node.segments(OLD, 0)
+        self.node.maintain()
+        self.node.configure(retention_ms=str(DAY_MS))
+        self.node.maintain(seconds=0)
+        self.assertEqual(self.node.replica().log_start, 2)
 
-    def test_unknown_positions(self):
-        """If this failed, a coordinator's outage would delete records, or end the alert."""
-        self.node.create("t")
-        self.node.segments(OLD)
-        for needs in NeededOffsets(True), NeededOffsets(False):
-            self.assertEqual((self.start(needs), self.holds()), (0, [("t", "no_group", "")]))
+    def test_a_tombstone_waits_for_the_groups(self):
+        """If this failed, a reader that was stopped for two days would keep a deleted key for ever."""
+        for topic, configs, left in ("t", {}, [True, True, False]), ("set", {"delete_retention_ms": "9"}, [False] * 3):
+            self.node.create(topic, cleanup_policy="compact", **configs)
+            self.node.segments(0, topic=topic, value=None)
+            found = []
+            for needs in NeededOffsets(False), NeededOffsets(True, None, 1), NeededOffsets(True, None, 2):
+                for _ in range(5):
+                    self.node.now_ms += 2 * DAY_MS
+                    self.node.segments(self.node.now_ms - START_MS, topic=topic, key=b"other")
+                    self.start(needs, topic)
+                found.append(b"k" in {each.key for each in records_in(self.node.replica(topic).read(0, 1 << 20))})
+            self.assertEqual(found, left, topic)
 
-    def test_the_leaders_reports_are_added_up(self):
-        """If this failed, `doctor` would list a topic once for each node, with a part of its size."""
-        hold = {"reason": "idle_group", "group": "a", "age_ms": 7 * DAY_MS, "bytes": 1 << 30, "bytes_per_day": 1 << 20}
-        (merged,) = with_merged_holds(
-            [hold_problem("t", hold), hold_problem("t", hold | {"group": "b", "bytes": 2 << 30})]
-        )
-        self.assertEqual(
-            merged["text"],
-            "The topic t keeps 3.0 GiB of records that are older than 7 days, because the group b is not reading them. "
-            "It grows by 2.0 MiB a day.",
-        )
+    def test_other_keys_do_not_keep_an_old_record(self):
+        """If this failed, compaction would merge a record with ever newer ones, and it would never expire."""
+        self.node.create("t", cleanup_policy="compact,delete", retention_ms=str(3 * DAY_MS))
+        self.node.segments(0, key=b"erased")
+        for day in range(1, 10):
+            self.node.now_ms = self.node.arrival_ms = START_MS + day * DAY_MS
+            self.node.segments(day * DAY_MS)
+            self.start(NeededOffsets(True)), self.start(NeededOffsets(True))
+        self.assertGreaterEqual(self.node.replica().log_start, 2)
 
-    def test_many_topics(self):
-        """If this failed, the line that counts the unlisted topics would be shown as a topic."""
-        hold = {"reason": "no_group", "group": "", "age_ms": DAY_MS, "bytes": 1, "bytes_per_day": 1}
-        shown = with_merged_holds(_limit_problems((hold_problem(f"t{number}", hold) for number in range(23)), "n1"))
-        self.assertEqual((len(shown), shown[0]["text"]), (21, "n1 has 3 more problems of the kind 'retention'."))
-
-    def test_dead_letters_stay_although_somebody_has_read_them(self):
-        """If this failed, letters would expire in a topic that Nebula has not created."""
-        letter = build_batch([(None, b"v", (("dead.topic", b"mails"),), START_MS + OLD)], codec=1)
-        for topic, batch in (
-            ("mails-dead", build_batch([(None, b"v", (), START_MS + OLD)])),
-            ("failures", letter),
-            ("t", build_batch([(None, b"dead.topic", (), START_MS + OLD)])),
-        ):
-            self.node.create(topic)
-            self.node.write(batch, topic)
-            self.assertEqual(self.start(FINISHED, topic), int(topic == "t"), topic)
-        self.assertEqual(sorted(self.holds()), [(name, "dead_letters", "") for name in ("failures", "mails-dead")])
+    def test_retries_have_their_own_policy(self):
+        """If this failed, a default of the cluster would compact or expire waiting retries, or keep finished ones."""
+        self.node.configure("", log_cleanup_policy="compact,delete", log_retention_ms="1")
+        self.node.create("retry.g", nebula_retries_group="g")
+        self.node.segments(OLD, OLD, topic="retry.g")
+        self.node.positions = [QueuePosition("g", 2, 0)]
+        self.assertEqual([self.start(NeededOffsets(True, each, each), "retry.g") for each in (0, 0, 2)], [0, 0, 2])
+        self.assertEqual(self.node.replica("retry.g").log.compacted, 0)
 
     def test_a_last_transaction_marker_is_not_unread(self):
         """If this failed, a group that has finished a transactional topic would hold its last segment for ever."""
-        self.node.create("t")
+        self.node.create("t", nebula_retention_consumed="true")
         self.node.write(record(7, 0, time_ms=START_MS + OLD))
         finish(self.node.replica(), 7, committed=True)
+        self.node.replica().roll()
         self.assertEqual([self.start(NeededOffsets(True, None, offset)) for offset in (0, 1)], [0, 2])
 
     def test_the_retries_of_a_deleted_queue(self):
