@@ -17,6 +17,7 @@ from nebula.client.core.loop import Promise
 from nebula.client.core.producing.batches import Outgoing, Published, Target
 from nebula.client.core.producing.outputs import CollectedOutputs, LostOutputs, Output, error_of, unread_failures
 from nebula.client.core.values import MAX_TIMEOUT_S
+from nebula.client.exits import check_at_exit
 from nebula.errors.client import ClientClosed, ClientError, NoSuchTopic, TransactionMisuse
 from nebula.errors.words import printable_lines
 
@@ -172,6 +173,7 @@ class ClientHost(ABC):
             self.schedule(self.note_failure, target.output)
         except ClientClosed:
             self.lost.add(target.output)
+            self.check_lost_at_exit()
             self.log_lost()
 
     @cached_property
@@ -186,6 +188,12 @@ class ClientHost(ABC):
             output.mark_read()  # the end of the transaction reports it
         elif self.lost.add(output):
             self.core.loop.at(self.core.loop.now + LOSS_REPORT_DELAY_S, self.log_lost)
+        if self.core.cluster.closed:
+            self.check_lost_at_exit()
+
+    def check_lost_at_exit(self) -> None:
+        """Leave the unread failures to the exit status, because no `close` will raise them."""
+        check_at_exit(self.lost)
 
     def log_lost(self) -> None:
         """Log how many records were not stored although the program may think so."""

@@ -33,16 +33,19 @@ class ClientMultiService(MultiService):
         _check_client(client)
         self.client = client
 
+    @property
+    def _host(self) -> ReactorHost:
+        assert isinstance(self.client._host, ReactorHost)
+        return self.client._host
+
     def startService(self) -> None:
-        host = self.client._host
-        assert isinstance(host, ReactorHost)
-        host.ignore_shutdown()
+        self._host.ignore_shutdown()
         super().startService()
 
     def stopService(self) -> Deferred[None]:
         Service.stopService(self)
         stops = [maybeDeferred(child.stopService).addErrback(self._log_failure) for child in reversed(self.services)]
-        return DeferredList(stops).addCallback(lambda _results: self.client.close())
+        return self._host.watch_close(DeferredList(stops).addCallback(lambda _results: self.client.close()))
 
     def _log_failure(self, failure: Failure) -> None:
         self.log.failure("a service failed to stop", failure)

@@ -1,12 +1,13 @@
 """The blocking client's pending records at exit, at a signal and after a fork, tested without a process."""
 
 import signal
+import threading
 from types import SimpleNamespace
 from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.client import Settings, session
+from nebula.client import Settings, exits, session
 from nebula.client.checked_calls import at_once
 from nebula.client.core.client import Consume
 from nebula.client.core.connections import apis
@@ -55,10 +56,13 @@ class ExitTests(SynchronousTestCase):
             ("os", process),
             ("signal", SimpleNamespace(signal=lambda _number, _handler: None, SIG_DFL=None)),
             ("_open", {}),
-            ("_handlers_installed", True),
+            ("_termination", SimpleNamespace(install=lambda: None, is_installed=True)),
+            ("exit_with_failure", lambda: self.ends.append(1)),
             ("_signalled_process", 0),
         ):
             self.patch(session, name, value)
+        self.patch(exits, "_losses", [])
+        self.patch(threading, "Timer", mock.Mock())
 
     def start(self, *responses, **settings):
         """Publish a record, whose future is returned."""
@@ -89,16 +93,62 @@ class ExitTests(SynchronousTestCase):
             self.assertEqual((future.result(0)["offset"], self.core.cluster.closed), (0, True))
         self.assertEqual(self.ends, [signal.SIGTERM, 128 + signal.SIGTERM])
 
-    def test_lost_records_are_logged(self):
-        """If this failed, a program that ignores its futures would lose records in silence."""
-        for response, text in (
-            (produced(errors.TOPIC_AUTHORIZATION_FAILED), "1 record not stored"),
-            (SILENCE, "exited before the acknowledgement of 1 record"),
-        ):
-            self.start(response)
-            with self.assertLogs("nebula.client", "ERROR") as logs:
-                session._end()
-            self.assertIn(text, logs.output[-1])
+    def test_lost_records_fail_the_process(self):
+        """If this failed, a program that ignores its futures would lose records in silence, or with status 0."""
+        for end in (session._end, lambda: session._stopped(signal.SIGTERM, None)):
+            for response, text in (
+                (produced(errors.TOPIC_AUTHORIZATION_FAILED), "1 record not stored"),
+                (SILENCE, "1 record not stored"),
+            ):
+                self.ends.clear()
+                exits._losses.clear()
+                self.start(response)
+                with self.assertLogs("nebula.client", "ERROR") as logs:
+                    end()
+                self.assertIn(text, logs.output[0])
+                self.assertIn("the exit status is 1", logs.output[-1])
+                self.assertEqual(self.ends, [1])
+
+    def test_a_failure_that_was_read_leaves_the_status(self):
+        """If this failed, a program that has handled its errors would exit with status 1."""
+        future = self.start(produced(errors.TOPIC_AUTHORIZATION_FAILED))
+        self.world.run(1)
+        self.assertIsInstance(future.exception(0), NotAuthorised)
+        session._end()
+        self.assertEqual(self.ends, [])
+
+    def test_a_blocked_thread_fails_the_process(self):
+        """If this failed, a callback that blocks the I/O thread would make the exit drop records with status 0."""
+        self.start()
+        self.world.submit = lambda *_call: True
+        self.patch(session, "acquire", lambda _lock, _seconds: False)
+        with self.assertLogs("nebula.client", "ERROR"):
+            session._end()
+        self.assertEqual(self.ends, [1])
+
+    def test_a_signal_during_the_exit(self):
+        """If this failed, the SIGTERM of a pool would end a process that is sending its last records."""
+        future, begin, stored_at_signal = self.start(), self.session.begin_to_close, []
+
+        def interrupted(seconds):
+            self.session.begin_to_close = begin
+            session._stopped(signal.SIGTERM, None)
+            stored_at_signal.append(future.done())
+            return begin(seconds)
+
+        self.session.begin_to_close = interrupted
+        session._end()
+        self.assertEqual(stored_at_signal, [True])
+
+    def test_a_child_does_not_fail_for_its_parent(self):
+        """If this failed, one lost record would fail each process that is forked later."""
+        self.start(produced(errors.TOPIC_AUTHORIZATION_FAILED))
+        with self.assertLogs("nebula.client", "ERROR"):
+            self.session.close(None)
+            self.session.check_lost_at_exit()
+            self.assertTrue(exits.report_losses())
+        self.patch(exits, "os", session.os)
+        self.assertFalse(exits.report_losses())
 
     def test_transaction_reports_its_own_records(self):
         """If this failed, a record outside any transaction would be lost in silence, or others reported twice."""

@@ -196,6 +196,10 @@ class LostOutputs:
             self._uncounted += 1
         return is_first
 
+    def unread(self) -> list[Output]:
+        """The failures that the program does not know of. May be called in any thread."""
+        return [each for each in unread_failures(self._failures.copy()) if not each.was_raised]
+
     def prune(self) -> None:
         if self._failures:
             self._failures = deque(unread_failures(self._failures))
