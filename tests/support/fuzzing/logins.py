@@ -57,7 +57,7 @@ class OneKey:
     key = jwt.PyJWK(json.loads(jwt.algorithms.ECAlgorithm.to_jwk(KEY.public_key())), "ES256")
     error = ""
 
-    def reloaded(self) -> Deferred[None]:
+    def reloaded(self, _key_id: str) -> Deferred[None]:
         return succeed(None)
 
     def get(self, key_id: str) -> jwt.PyJWK | None:

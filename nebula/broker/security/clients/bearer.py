@@ -4,8 +4,8 @@ A token is accepted only if it is signed by one of the provider's published keys
 that key and the configured issuer and audience, and has not expired.
 
 Clients treat a refusal as final, and a provider may sign with a key as soon as it has published it. So a token with an
-unknown key waits for a fetch of the keys that begins after its arrival. If that fails, it is neither accepted nor
-refused (`CredentialsUnverifiable`).
+unknown key waits until a fetch finds that key. Only a fetch that begins after the token's arrival can refuse it. If
+that fetch fails, the token is neither accepted nor refused (`CredentialsUnverifiable`).
 """
 
 import json
@@ -51,8 +51,8 @@ class ProviderKeys(Protocol):
     def get(self, key_id: str) -> Key | None:
         """The key with this ID; None if it is unknown."""
 
-    def reloaded(self) -> Deferred[None]:
-        """Fires at the end of a fetch that begins after this call."""
+    def reloaded(self, key_id: str) -> Deferred[None]:
+        """Fires when a fetch has found this key, or at the end of one that begins after this call."""
 
 
 class Verifier:
@@ -69,8 +69,8 @@ class Verifier:
         :raises CredentialsRejected: the token is invalid.
         :raises CredentialsUnverifiable: its key is unknown, and the provider's keys cannot be fetched.
         """
-        if self._names_unknown_key(token):
-            await self._keys.reloaded()
+        if (unknown := self._unknown_key_id(token)) is not None:
+            await self._keys.reloaded(unknown)
             if self.is_unverifiable(token):
                 raise CredentialsUnverifiable(f"the identity provider's keys cannot be fetched: {self._keys.error}")
         try:
@@ -100,14 +100,14 @@ class Verifier:
 
     def is_unverifiable(self, token: str) -> bool:
         """Whether the token's key is unknown while the provider's keys cannot be fetched."""
-        return bool(self._keys.error) and self._names_unknown_key(token)
+        return bool(self._keys.error) and self._unknown_key_id(token) is not None
 
-    def _names_unknown_key(self, token: str) -> bool:
+    def _unknown_key_id(self, token: str) -> str | None:
         try:
             key_id = jwt.get_unverified_header(token).get("kid")
         except jwt.PyJWTError, ValueError:
-            return False
-        return key_id is not None and self._keys.get(str(key_id)) is None
+            return None
+        return None if key_id is None or self._keys.get(str(key_id)) is not None else str(key_id)
 
     def public_key(self, key_id: str) -> object:
         """Return the provider's current key with this id, or None if the provider has withdrawn it."""
@@ -203,15 +203,15 @@ class Provider:
         self.error = ""
         self._fetched_at = float("-inf")
         self._is_fetching = False
-        self._waiting: WaitList[None] = WaitList()
-        """The authentications that wait for the next fetch."""
+        self._waiting: dict[str, WaitList[None]] = {}
+        """The authentications that wait for the next fetch, by the ID of their key."""
         self.tick()
 
     def get(self, key_id: str) -> Key | None:
         return self._keys.get(key_id)
 
-    def reloaded(self) -> Deferred[None]:
-        done = self._waiting.add()
+    def reloaded(self, key_id: str) -> Deferred[None]:
+        done = self._waiting.setdefault(key_id, WaitList()).add()
         self.tick()
         return done
 
@@ -221,7 +221,7 @@ class Provider:
         if self._is_fetching or self._seconds() - self._fetched_at < interval_s:
             return
         self._is_fetching, self._fetched_at = True, self._seconds()
-        waiting, self._waiting = self._waiting, WaitList()
+        waiting, self._waiting = list(self._waiting.values()), {}
 
         def read() -> Job[dict[str, Key]]:
             yield
@@ -229,7 +229,9 @@ class Provider:
 
         self._jobs.run(read(), partial(self._on_fetched, waiting))
 
-    def _on_fetched(self, waiting: WaitList[None], keys: dict[str, Key] | None, error: BaseException | None) -> None:
+    def _on_fetched(
+        self, waiting: list[WaitList[None]], keys: dict[str, Key] | None, error: BaseException | None
+    ) -> None:
         had_failed, self._is_fetching = bool(self.error), False
         self.error = "" if keys else str(error or "it contains no keys") or repr(error)
         if keys:
@@ -237,7 +239,8 @@ class Provider:
             self._refreshed()
         elif not had_failed:
             self.log.warn("cannot fetch the OAuth keys from {place}: {error}", place=self._location, error=self.error)
-        waiting.fire(None)
+        for each in waiting + [self._waiting.pop(key_id) for key_id in self._keys if key_id in self._waiting]:
+            each.fire(None)
 
     def problems(self, node: NodeName) -> Iterator[HealthProblem]:
         if self.error:

@@ -204,6 +204,18 @@ class ProviderTests(SynchronousTestCase):
         self.assertEqual((self.successResultOf(early).user, fetches), ("u", []))
         self.failureResultOf(other, CredentialsRejected)
 
+    def test_a_running_fetch_can_accept_a_token(self):
+        """If this failed, the first clients of a node would wait for a slow provider twice, and give up."""
+        fetches = []
+        self.patch(JobsAtOnce, "run", lambda *call, run=JobsAtOnce.run: fetches.append(lambda: run(*call)))
+        self.patch(bearer, "_read", lambda _location: self.path.read_bytes())
+        self.provider = bearer.Provider("https://127.0.0.1/keys", JobsAtOnce(), self.clock.seconds)
+        valid = self.verify("old")
+        fetches.pop()()
+        self.assertEqual(self.successResultOf(valid).user, "u")
+        self.assertTrue(self.knows("old", bearer.AGAIN_S))
+        self.assertEqual(fetches, [])
+
     def test_a_node_without_keys(self):
         """If this failed, a node that starts during an outage would refuse valid tokens, and `doctor` not say why."""
         self.patch(bearer, "_read", lambda _location: b"<html>")
