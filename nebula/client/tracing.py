@@ -131,7 +131,8 @@ class SendSpan:
         return self._awaited(result)
 
     def _future_done(self, future: Future[Any]) -> None:
-        self._end(CancelledError() if future.cancelled() else Future.exception(future) or Future.result(future))
+        error = getattr(future, "error", None)  # the `exception` of a `PublishFuture` would mark it as read
+        self._end(CancelledError() if future.cancelled() else error or future.exception() or future.result())
 
     def _asyncio_future_done(self, future: asyncio.Future[Any]) -> None:
         self._end(asyncio.CancelledError() if future.cancelled() else future._exception or future.result())
