@@ -113,6 +113,13 @@ class PublishFuture(Future[Published]):
             self._was_read = was_read
             raise
 
+    def __repr__(self) -> str:
+        was_read = self._was_read
+        try:
+            return super().__repr__()
+        finally:
+            self._was_read = was_read
+
     def add_done_callback(self, fn: DoneCallback) -> None:
         if self._has_fields:
             return super().add_done_callback(fn)
@@ -135,8 +142,25 @@ class LazyField:
         return future.__dict__[self._name]
 
 
-for _name in vars(Future()):
-    setattr(PublishFuture, _name, LazyField(_name))
+class ExceptionField(LazyField):
+    """The field in which `Future` keeps its exception. Getting the exception from it counts as reading the failure,
+    whichever method does so: `asyncio.wrap_future` uses a private one."""
+
+    def __get__(self, future: PublishFuture | None, owner: type) -> Any:
+        if future is None or self._name not in future.__dict__:
+            return super().__get__(future, owner)
+        if (error := future.__dict__[self._name]) is not None:
+            future.mark_read()
+        return error
+
+    def __set__(self, future: PublishFuture, error: BaseException) -> None:
+        future.__dict__[self._name] = error
+
+
+_failed = Future[None]()
+_failed.set_exception(Exception())
+for _name, _value in vars(_failed).items():
+    setattr(PublishFuture, _name, (ExceptionField if _value is _failed.exception() else LazyField)(_name))
 
 
 class FutureOutcomes(BatchTarget):

@@ -1,5 +1,6 @@
 """The futures of `publish_later`, which create their locks only when they are needed."""
 
+import asyncio
 import gc
 import sys
 import threading
@@ -66,6 +67,24 @@ class FutureTests(SynchronousTestCase):
         self.store(record)
         self.assertEqual((future.result(), seen), (RESULT, [(True, False, None)]))
         self.assertEqual(vars(future).keys() & vars(futures.Future()), set())
+
+    def test_each_way_to_get_the_exception_reads_it(self):
+        """If this failed, `close` would raise an error that the program has caught, or miss one that it has not."""
+
+        async def wrapped(future):
+            await asyncio.gather(asyncio.wrap_future(future), return_exceptions=True)
+
+        for use, is_read in (
+            (lambda future: asyncio.run(wrapped(future)), True),
+            (futures.Future.exception, True),
+            (lambda future: futures.wait([future]), False),
+            (repr, False),
+        ):
+            record = FutureRecord(self.outcomes)
+            record.failed(0, DeliveryTimeout())
+            self.store()
+            use(record.future)
+            self.assertEqual(record.future.is_read, is_read)
 
     def test_callbacks_run_once_in_order_for_each_outcome(self):
         """If this failed, a callback would miss a failure or a cancellation, or its exception would stop the others."""
