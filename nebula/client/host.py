@@ -178,7 +178,7 @@ class ClientHost(ABC):
 
     @cached_property
     def lost(self) -> LostOutputs:
-        return LostOutputs()
+        return LostOutputs(is_shared=not self.blocks)
 
     def note_failure(self, output: Output) -> None:
         """Keep a failed output for `flush`, `close` and the log. This is called in the core."""

@@ -231,7 +231,7 @@ class BlockingTests(Programs, TestCase):
         self.assertEqual([each.text() for each in (first, *islice(iterator, 1), *islice(iterator, 1))], list("abc"))
 
     def test_the_flush_of_another_thread(self):
-        """If this failed, a web server's request would succeed because another request has flushed first."""
+        """If this failed, a web server's request would succeed or fail because of another request's record."""
         self.other.publish_later("out", None, TOO_LARGE)
         raised = []
         for _ in range(2):
@@ -239,7 +239,21 @@ class BlockingTests(Programs, TestCase):
             thread.start()
             thread.join()
         raised += [self.error_of_flush(), self.error_of_flush()]
-        self.assertEqual(raised, [RecordTooLarge, None, RecordTooLarge, None])
+        self.assertEqual(raised, [None, None, RecordTooLarge, None])
+
+    def test_close_raises_the_failure_of_another_thread(self):
+        """If this failed, an import with a pool of threads would lose a record without an error."""
+        thread = threading.Thread(target=self.other.publish_later, args=("out", None, TOO_LARGE))
+        thread.start()
+        thread.join()
+        self.other.flush()
+        self.assertRaises(RecordTooLarge, self.other.close)
+
+    def test_flush_raises_a_failure_from_before_a_loop(self):
+        """If this failed, a thread's `flush` would take its own earlier records for those of another thread."""
+        self.other.publish_later("out", None, TOO_LARGE)
+        with self.other.consume("in", group="g"):
+            self.assertRaises(RecordTooLarge, self.other.flush)
 
     def error_of_flush(self):
         try:

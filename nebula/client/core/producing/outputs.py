@@ -7,8 +7,9 @@ Rules:
 2. A failure that the program has *read* is the program's business. It reads one by asking the future for its result or
    its exception. Adding a callback is not enough.
 3. Every other failure is raised: by the attempt or loop that has collected it, by `flush`, or by `close`.
-   It is also logged, because a program may call neither.
-4. Another thread's `flush` hides no failure from the thread that has published the record.
+   It is also logged, and makes the exit status 1 if the program calls neither.
+4. A thread's `flush` raises no failure of another thread. The tasks of an event loop share their failures, but one
+   task's `flush` hides none from the task that has published the record.
 
 The program's threads and signal handlers use these objects without a lock, so each change is one atomic operation.
 """
@@ -132,10 +133,12 @@ class CollectedOutputs(deque[Output]):
 class OutputScope:
     """A thread or task, or an attempt or some loops within it."""
 
-    __slots__ = ("collectors",)
+    __slots__ = ("collectors", "publisher")
 
-    def __init__(self, *collectors: CollectedOutputs) -> None:
+    def __init__(self, *collectors: CollectedOutputs, within: OutputScope | None = None) -> None:
         self.collectors = collectors
+        self.publisher: object = object() if within is None else within.publisher
+        """Identifies the thread or task."""
 
     @property
     def is_collected(self) -> bool:
@@ -158,7 +161,7 @@ def collect_for_loop(outputs: CollectedOutputs) -> None:
     """Add the caller's outputs to a loop's from now on, and still to those of its attempt and its other loops."""
     collectors = () if (scope := SCOPE.get(None)) is None else scope.collectors
     if outputs.is_open and not any(each is outputs for each in collectors):
-        SCOPE.set(OutputScope(*(each for each in collectors if each.is_open), outputs))
+        SCOPE.set(OutputScope(*(each for each in collectors if each.is_open), outputs, within=scope))
 
 
 class AttemptScope:
@@ -166,7 +169,7 @@ class AttemptScope:
 
     def __init__(self) -> None:
         self.outputs = CollectedOutputs()
-        self._token = SCOPE.set(OutputScope(self.outputs))
+        self._token = SCOPE.set(OutputScope(self.outputs, within=SCOPE.get(None)))
 
     def end(self) -> None:
         self.outputs.dismiss()
@@ -177,7 +180,9 @@ class AttemptScope:
 class LostOutputs:
     """The failed outputs of one client. Only its core adds and removes them."""
 
-    def __init__(self) -> None:
+    def __init__(self, is_shared: bool = True) -> None:
+        """`is_shared`: the callers are the tasks of an event loop, and not threads."""
+        self._is_shared = is_shared
         self._failures: deque[Output] = deque()
         self._unlogged: list[Output] = []
         self._uncounted = 0
@@ -221,9 +226,15 @@ class LostOutputs:
         for each in unread_failures(self._failures.copy()):
             if each.scope is scope:
                 each.mark_read()
-            elif each.was_raised or (not is_closing and each.scope is not None and each.scope.is_collected):
+            elif each.was_raised or not (is_closing or self._concerns(scope, each.scope)):
                 continue
             each.was_raised = True
             failures.append(each)
         if failures:
             raise error_of(failures)
+
+    def _concerns(self, caller: OutputScope | None, origin: OutputScope | None) -> bool:
+        """Whether the caller's `flush` raises a failure of another scope."""
+        if origin is not None and origin.is_collected:
+            return False
+        return self._is_shared or (caller is not None and origin is not None and caller.publisher is origin.publisher)
