@@ -7,14 +7,23 @@ import threading
 from collections.abc import Callable, Coroutine, Iterable
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
-from functools import cached_property
+from functools import cached_property, wraps
 from typing import TYPE_CHECKING, Any, Unpack
 
 from nebula.client.base import BaseClient
 from nebula.client.base_records import AwaitedRecords, ClosedByAsyncWith
-from nebula.client.checked_calls import Awaits, adapted, awaited, immediate, implemented_by, without_traceback
+from nebula.client.checked_calls import (
+    Awaits,
+    adapted,
+    awaited,
+    checked_call,
+    immediate,
+    implemented_by,
+    raised_by,
+    without_traceback,
+)
 from nebula.client.core.producing.batches import Published
-from nebula.client.core.producing.outputs import NotifyingOutput
+from nebula.client.core.producing.outputs import SCOPE, NotifyingOutput, register
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.options import cluster, tls_context
 from nebula.client.session import ClientSession
@@ -28,6 +37,9 @@ if TYPE_CHECKING:
     from nebula.client.core.loop import Promise
     from nebula.client.lent_socket import LentSocket
     from nebula.client.options import SettingArguments
+
+UNWINDING_S = 1.0
+"""How long a task may take to end after a publish has raised an error. If it runs longer, it has handled the error."""
 
 
 def _call_in_event_loop(future: asyncio.Future[Any], call: Callable[..., object], *args: Any) -> None:
@@ -101,6 +113,53 @@ class AsyncioFuture(NotifyingOutput, asyncio.Future[Published]):
             self._session.thread.submit(self._session.core.publisher.withdraw, self._topic, self)
             self.end()
         return was_pending
+
+
+class TaskOutput(NotifyingOutput):
+    """The `Output` of a publish that a task awaits. It fails if the error ends the task, and nobody reads that."""
+
+    _task: asyncio.Task[Any] | None = None
+    """The task in which the publish has raised an error."""
+    _was_read = False
+
+    def __init__(self) -> None:
+        register(self)
+
+    def raised(self, host: ClientHost, error: ClientError) -> None:
+        """Stay pending until it is clear whether the current task handles this error."""
+        if (task := _current_task()) is None:
+            return self.end()
+
+        def decide(_task: object = None) -> None:
+            timer.cancel()
+            task.remove_done_callback(decide)
+            if self.is_pending and not self.is_read:
+                self.error = error
+                host.report_failure(self)
+            self.end()
+
+        self._task = task
+        timer = task.get_loop().call_later(UNWINDING_S, decide)
+        task.add_done_callback(decide)
+
+    def notify(self, wake: Callable[[], object]) -> None:
+        if self._task is not None and self._task is _current_task():  # it has handled the error, and goes on
+            self.end()
+        super().notify(wake)
+
+    @property
+    def is_read(self) -> bool:
+        return self._was_read or self._task is None or not self._task._log_traceback
+
+    def mark_read(self) -> None:
+        self._was_read = True
+
+
+def _current_task() -> asyncio.Task[Any] | None:
+    try:
+        return asyncio.current_task()
+    except RuntimeError:  # no event loop runs in this thread
+        return None
 
 
 RecordOutcomes = list[tuple[AsyncioFuture, Published | None]]
@@ -222,7 +281,29 @@ class Records(AwaitedRecords, Awaits):
 _consume = immediate(BaseClient[Records, Any, Any].consume)
 
 
-@adapted(awaited)
+def _awaited_as_output(method: Callable[..., Any]) -> Callable[..., Any]:
+    """Like `awaited`, but a publish is an output, because the program may run it in a task that nobody awaits."""
+    if not method.__name__.startswith("publish"):
+        return awaited(method)
+    begin, waits = checked_call(method), method.__name__ != "publish_later"
+
+    @wraps(method)
+    async def call(self: Client, /, *args: Any, **kwargs: Any) -> Any:
+        output = TaskOutput() if waits and (scope := SCOPE.get(None)) is not None and scope.collectors else None
+        try:
+            return await begin(self, *args, **kwargs)
+        except ClientError as error:
+            failed, output = output or TaskOutput(), None
+            failed.raised(self._host.live, error)
+            raise raised_by(self, error)  # noqa: B904  # it is the same error
+        finally:
+            if output is not None:
+                output.end()
+
+    return call
+
+
+@adapted(_awaited_as_output)
 class Client(
     BaseClient[Records, asyncio.Future[Published], AbstractAsyncContextManager[None, None]], ClosedByAsyncWith, Awaits
 ):

@@ -18,6 +18,7 @@ from nebula.client.core.producing.outputs import CollectedOutputs, collect_for_l
 from nebula.client.core.records.building import Message
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.client.host import ClientHost, CoreCall
+from nebula.client.started_tasks import LOOP_MARK, StartedTasks
 from nebula.errors.client import (
     ClientClosed,
     ClientError,
@@ -49,6 +50,8 @@ class BaseRecords:
         self._has_looped = False
         self._outputs: CollectedOutputs | None = None
         """None without a group."""
+        self._tasks: StartedTasks | None = None
+        """None without a group, and without asyncio."""
         self._tracer: ClientTracer | None = None
 
     def __del__(self) -> None:
@@ -60,6 +63,7 @@ class BaseRecords:
         """Attribute what the caller publishes from now on to its current record or batch."""
         if self._outputs is None:
             self._outputs = CollectedOutputs() if self._consumer is None else self._consumer.outputs
+            self._tasks = StartedTasks(LOOP_MARK) if self._host.has_tasks else None
         collect_for_loop(self._outputs)
 
     def _begin_loop(self) -> None:
@@ -88,6 +92,7 @@ class BaseRecords:
         while True:
             if isinstance(consumer, GroupConsumer):
                 collect_for_loop(consumer.outputs)
+                await self._let_tasks_begin()
                 consumer.hold_outputs()
                 # A queue's member fetches only when it has finished all of its records.
                 await self._confirm_outputs(consumer, waits=isinstance(consumer, ShareGroupConsumer))
@@ -97,6 +102,10 @@ class BaseRecords:
             consumer.outputs.clear()  # other tasks have published them, while the program had no record
             if records or not consumer.is_interrupted:
                 return records
+
+    async def _let_tasks_begin(self) -> None:
+        if self._tasks is not None and self._tasks.check():
+            await self._host.let_tasks_begin()
 
     async def _confirm_outputs(self, consumer: GroupConsumer, waits: bool, is_new_loop: bool = False) -> None:
         """Let the records whose outputs are stored count as finished, and repeat those whose outputs have failed.
@@ -222,6 +231,7 @@ class BaseRecords:
         if not isinstance(consumer, GroupConsumer):
             raise CommitFailed("this consumer is not in a group")
         with self._settling("commit"):
+            await self._let_tasks_begin()
             consumer.hold_outputs()
             await self._confirm_outputs(consumer, waits=True)
             await self._host.run(lambda deadline: consumer.commit(deadline, as_converted(offsets)), timeout)
@@ -295,6 +305,7 @@ async def end_normally(host: ClientHost, members: list[GroupConsumer], failed: B
     """
     if failed is not None:
         return
+    await host.let_tasks_begin()
     for member in members:
         with suppress(ClientError):
             is_read_elsewhere = member.reader not in (None, threading.current_thread()) and member.reader.is_alive()
@@ -333,6 +344,8 @@ class AwaitedRecords(BaseRecords, ClosedByAsyncWith):
         return AwaitedLoop(self)
 
     async def __anext__(self) -> Message:
+        if self._tasks is not None and self._tasks.check():  # `_let_tasks_begin`, without its coroutine
+            await self._host.let_tasks_begin()
         while (record := next(self._records, None)) is None:
             if not await self._more():
                 raise StopAsyncIteration

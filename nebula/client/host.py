@@ -168,11 +168,16 @@ class ClientHost(ABC):
     def refuse(self, target: FutureTarget, error: ClientError) -> None:
         """Fail a record that cannot be handed to the core. Its transaction fails too: the future may be ignored."""
         target.refused(error)
-        try:
+        with suppress(ClientClosed):
             self.schedule(self.core.producer.spoil, error)
-            self.schedule(self.note_failure, target.output)
+        self.report_failure(target.output)
+
+    def report_failure(self, output: Output) -> None:
+        """Do what `note_failure` does, from the caller's thread."""
+        try:
+            self.schedule(self.note_failure, output)
         except ClientClosed:
-            self.lost.add(target.output)
+            self.lost.add(output)
             self.check_lost_at_exit()
             self.log_lost()
 
@@ -199,6 +204,11 @@ class ClientHost(ABC):
         """Log how many records were not stored although the program may think so."""
         if (line := self.lost.take_log_line()) is not None:
             self.log_failure(*line)
+
+    async def let_tasks_begin(self) -> None:
+        """Let the tasks that the caller has started run until they first wait, so that their publishes count."""
+        if self.has_tasks:
+            await self.sleep(0)
 
     async def wait_for_outputs(self, outputs: Sequence[Output]) -> None:
         """Wait until these outputs, of any client, are stored or have failed."""

@@ -2,10 +2,9 @@
 
 import asyncio
 import contextlib
-import gc
 import threading
 from contextlib import asynccontextmanager, contextmanager
-from itertools import islice
+from itertools import islice, product
 
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase, TestCase
@@ -112,11 +111,10 @@ class Programs:
         """If this failed, a program's own error would be hidden behind one of its consequences."""
         with self.assertRaises(KeyError):
             async with self.client() as client:
-                await self.later(client, TOO_LARGE)
+                (future,) = await self.later(client, TOO_LARGE)
                 raise KeyError
-        del client
-        gc.collect()  # Twisted logs the Deferred now
-        self.flushLoggedErrors(RecordTooLarge)
+        with self.assertRaises(RecordTooLarge):
+            await got(future)
 
     @program
     async def test_an_attempt_fails_with_its_output(self):
@@ -282,6 +280,86 @@ class AsyncioTests(Programs, TestCase):
 
     async def later(self, client, value):
         return [await client.publish_later("out", None, value)]
+
+    def copy_in_task(self, client, record):
+        async def copy():
+            await client.publish("out", None, TOO_LARGE if record.text() == "b" else record.text())
+
+        self.tasks = [*getattr(self, "tasks", ()), asyncio.create_task(copy())]
+        self.addCleanup(lambda task: task.cancelled() or task.exception(), self.tasks[-1])
+
+    @program
+    async def test_a_loop_fails_with_the_publish_of_its_task(self):
+        """If this failed, a loop would commit a record whose output has failed in a task that nobody awaits."""
+        for protocol, pause in product(PROTOCOLS, (None, 0.05)):
+            async with self.client() as client:
+                with self.assertRaises(RecordTooLarge):
+                    async for record in await self.consume(client, protocol):
+                        self.copy_in_task(client, record)
+                        if pause:
+                            await asyncio.sleep(pause)
+            self.assertEqual(self.next_record(protocol), "b", (protocol, pause))
+
+    @program
+    async def test_a_commit_fails_with_the_publish_of_a_task(self):
+        """If this failed, a commit right after `create_task` would overtake the publish."""
+        async with self.client() as client:
+            records = await self.consume(client)
+            for record in await records.poll(PATIENCE):
+                self.copy_in_task(client, record)
+            with self.assertRaises(RecordTooLarge):
+                await records.commit()
+        self.assertEqual(self.next_record(), "a")
+
+    @program
+    async def test_an_attempt_fails_with_the_publish_of_its_task(self):
+        """If this failed, a job would be finished without its output, or the next job would fail in its place."""
+        ended = threading.Event()
+
+        async def handle(job):
+            self.copy_in_task(client, job)
+            if job.text() == "c":
+                ended.set()
+
+        async with self.client() as client:
+            await client.run(handle, "in", group="g", tries=1, stop=ended)
+        self.assertEqual((self.texts("out"), self.texts("in-dead")), (["a", "c"], ["b"]))
+
+    @program
+    async def test_a_block_fails_with_the_publish_of_its_task(self):
+        """If this failed, a `dead_letters` block would leave a record without an output and without a letter."""
+        async with self.client() as client:
+            async for record in client.consume("in", until_end=True):
+                async with client.dead_letters(record, tries=1):
+                    self.copy_in_task(client, record)
+        self.assertEqual((self.texts("out"), self.texts("in-dead")), (["a", "c"], ["b"]))
+
+    @program
+    async def test_the_error_of_a_task_can_be_handled(self):
+        """If this failed, an error that a task has caught, or that its creator has read, would be raised again."""
+
+        async def catch():
+            with contextlib.suppress(RecordTooLarge):
+                await client.publish("out", None, TOO_LARGE)
+
+        async with self.client() as client:
+            records = await self.consume(client)
+            async for record in records:
+                await catch()
+                await asyncio.create_task(catch())
+                await asyncio.gather(client.publish("out", None, TOO_LARGE), return_exceptions=True)
+                if record.text() == "c":
+                    break
+            await records.commit()
+        self.assertEqual(self.other.group_lag("classic")[0].lag, 0)
+
+    @program
+    async def test_close_raises_the_error_of_a_task(self):
+        """If this failed, a publish in a task that nobody awaits would be lost without an error."""
+        with self.assertRaises(RecordTooLarge):
+            async with self.client() as client:
+                await asyncio.wait([task := asyncio.create_task(client.publish("out", None, TOO_LARGE))])
+        task.exception()
 
     @program
     async def test_tracing(self):

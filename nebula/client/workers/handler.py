@@ -18,6 +18,7 @@ from nebula.client.core.records.building import Message
 from nebula.client.core.values import invalid_argument
 from nebula.client.host import ClientHost
 from nebula.client.serialization.instances import check_target
+from nebula.client.started_tasks import ATTEMPT_MARK, StartedTasks
 from nebula.errors.client import ClientError, InvalidArgument, UndecodableRecord
 
 PLAIN_HANDLER = "a function that takes a record and does not yield"
@@ -96,6 +97,7 @@ class Handler:
             scope = AttemptScope()
             try:
                 await self._finish(self._on_dead_letter(record, error))
+                await self._host.let_tasks_begin()
                 await self._host.confirm(scope.outputs)
             finally:
                 scope.end()
@@ -129,6 +131,7 @@ class Handler:
             raise
 
     async def _call(self, record: Message, slot: HandlerSlot) -> None:
+        tasks = StartedTasks(ATTEMPT_MARK) if self._host.has_tasks else None
         try:
             if self._into is None:
                 result = self._function(record)
@@ -146,6 +149,11 @@ class Handler:
             if isinstance(error, Exception) or is_cancellation(error) or _stops_worker(error):
                 raise
             raise RuntimeError(f"the handler has raised {type(error).__name__}") from error  # such as Rust's panic
+        finally:
+            if has_tasks := tasks is not None and tasks.check():
+                slot.scope.outputs.was_used = True  # their later publishes must not count for the next attempt
+        if has_tasks:
+            await self._host.let_tasks_begin()
         if slot.scope.outputs:
             await self._host.confirm(slot.scope.outputs)
 
