@@ -135,7 +135,11 @@ class BaseRecords:
         if self._left_loop is None:
             return await self._confirm_outputs(consumer, waits=True)
         for each in list(consumer.positions.values()):
-            if each.has_unfinished_record:
+            if each.has_unfinished_record and not each.again:
+                self._host.core.cluster.environment.warn(
+                    f"a new loop repeats offset {each.handed - 1} of {each.tp}, because the previous loop did not "
+                    "finish that record. To go on after it, call commit() first, or take all slices from one iterator"
+                )
                 each.repeat_given()
         await self._confirm_outputs(consumer, waits=True, is_new_loop=True)
         self._records, self._left_loop = self._left_loop, None

@@ -228,6 +228,13 @@ class BlockingTests(Programs, TestCase):
         first, iterator = next(records), iter(records)
         self.assertEqual([each.text() for each in (first, *islice(iterator, 1), *islice(iterator, 1))], list("abc"))
 
+    def test_a_loop_that_repeats_a_record_says_so(self):
+        """If this failed, slices of the consumer itself would handle records twice without a sign."""
+        records = self.other.consume("in", group="g", commit_on_close=False)
+        with self.assertLogs("nebula.client", "WARNING") as logs:
+            self.assertEqual([each.text() for _ in range(2) for each in islice(records, 2)], list("abbc"))
+        self.assertEqual(["repeats offset 1 of in-0" in line for line in logs.output], [True])
+
     def test_the_flush_of_another_thread(self):
         """If this failed, a web server's request would succeed or fail because of another request's record."""
         self.other.publish_later("out", None, TOO_LARGE)
