@@ -271,7 +271,7 @@ class AsyncioSession(ClientSession):
 @adapted(awaited)
 class Records(AwaitedRecords, Awaits):
     """The consumer that `Client.consume` returns: use ``async for``, or await `poll`.
-    It starts fetching at the first read.
+    It starts fetching when ``async with`` is entered, or else at the first read.
 
     It has the methods of the blocking client's `nebula.client.Records`; all but `assignment`,
     `position` and `lag` are awaited. One task at a time may read. Cancelling a read loses no record.
@@ -310,8 +310,8 @@ class Client(
     """A client of a Nebula or Kafka cluster for asyncio.
 
     It has the methods of `NebulaClient`. All but `consume`, `transaction` and `dead_letters` are awaited; a topic that
-    does not exist is reported by the first read. The client has a thread of its own for its connections. So it may be
-    created before the event loop runs, and a slow handler does not delay a group's heartbeats.
+    does not exist is reported when reading starts. The client has a thread of its own for its connections. So it may
+    be created before the event loop runs, and a slow handler does not delay a group's heartbeats.
 
     ::
 

@@ -343,6 +343,10 @@ class ClosedByAsyncWith:
 class AwaitedRecords(BaseRecords, ClosedByAsyncWith):
     """Records for ``async for``."""
 
+    async def __aenter__(self) -> Self:
+        await self._opened()
+        return self
+
     def __aiter__(self) -> AsyncIterator[Message]:
         self._begin_loop()
         return AwaitedLoop(self)

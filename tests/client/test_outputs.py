@@ -85,6 +85,29 @@ class Programs:
             self.assertEqual((seen, self.other.group_lag(protocol)[0].lag), (list("abbc"), 0), protocol)
 
     @program
+    async def test_latest_is_fixed_when_the_consumer_is_open(self):
+        """If this failed, a caller that consumes from the end and then sends its request would miss the reply."""
+        self.other.create_topic("replies", 2)
+        async with self.client() as client:
+            for name, options in (
+                ("alone", {}),
+                ("classic", {"group": "classic"}),
+                ("consumer", {"group": "consumer", "protocol": "consumer"}),
+            ):
+                async with self.block(await got(client.consume("replies", offset="latest", **options))) as records:
+                    self.other.publish("replies", None, name)
+                    self.assertEqual([each.text() for each in await got(records.poll(PATIENCE))], [name])
+
+    @program
+    async def test_latest_in_a_topic_that_appears_later(self):
+        """If this failed, a group that waits for its topic would skip the first records."""
+        async with self.client() as client:
+            records = await got(client.consume("later", offset="latest", group="g"))
+            async with self.block(records):
+                self.other.publish("later", None, "first")
+                self.assertEqual([each.text() for each in await got(records.poll(PATIENCE))], ["first"])
+
+    @program
     async def test_flush_and_close_raise_an_unread_failure_once(self):
         """If this failed, an import that has lost a record would exit with status 0."""
         with self.assertRaises(RecordTooLarge):

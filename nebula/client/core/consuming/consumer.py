@@ -124,6 +124,30 @@ class Consumer:
         self.outage.keep(self.positions)
         self._fetcher.pump_soon()
 
+    async def fix_latest(self, topics: Sequence[str], deadline: float) -> None:
+        """Let the start "latest" mean the present end of these topics, also in partitions that a group assigns later.
+        The consumer is closed if that fails."""
+        cluster, latest = self._cluster, dict[str, dict[int, int]]((topic, {}) for topic in topics)
+        try:
+            if not (partitions := list(self.positions)):
+                for topic in sorted(latest.keys() - await cluster.missing_topics(list(topics), deadline)):
+                    known = await cluster.topic(topic, deadline)
+                    partitions += (TopicPartition(topic, number) for number in range(len(known.leaders)))
+            ends = await offsets_at(cluster, dict.fromkeys(partitions, "latest"), deadline, self._isolation)
+        except BaseException:
+            self.close()
+            raise
+        for tp, end in ends.items():
+            latest[tp.topic][tp.partition] = end
+            if (position := self.positions.get(tp)) is not None and position.fetch_at < 0:
+                position.resolved(end)
+        self._fetcher.latest = latest
+        self._fetcher.pump_soon()
+
+    @property
+    def _isolation(self) -> int:
+        return 1 if self._cluster.settings.isolation == "read_committed" else 0
+
     def position(self, tp: TopicPartition) -> ReadPosition:
         """The position in a partition. :raises NotAssigned: this consumer does not read it."""
         found = self.positions.get(tp)
@@ -320,7 +344,7 @@ class Consumer:
         :raises OffsetOutOfRange: reading would begin after the present end.
         :raises NotAuthorised: the user may not read a topic, even if its range is empty.
         """
-        isolation = 1 if self._cluster.settings.isolation == "read_committed" else 0
+        isolation = self._isolation
         found = await offsets_at(self._cluster, ends, deadline, isolation)
         self._until = until
         for tp, offset in found.items():

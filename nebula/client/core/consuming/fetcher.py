@@ -55,6 +55,8 @@ class Fetcher:
         self.positions: dict[TopicPartition, ReadPosition] = {}
         self.reset: Start | None = None
         """Where to continue if the next offset is out of range; None: the program gets the error."""
+        self.latest: dict[str, dict[int, int]] = {}
+        """The ends of some topics' partitions when the consumer was created. A later partition has only new records."""
         self.closed = False
 
     def pump_soon(self) -> None:
@@ -266,6 +268,12 @@ class Fetcher:
             self._resolving = True
             self._loop.background(self._resolve())
 
+    def _start(self, position: ReadPosition) -> Start:
+        """A position's start. After a seek, "latest" means the present end."""
+        if position.start == "latest" and not position.token and position.tp.topic in self.latest:
+            return self.latest[position.tp.topic].get(position.tp.partition, "earliest")
+        return position.start
+
     async def _resolve(self) -> None:
         unresolved = {
             position: position.token
@@ -277,15 +285,17 @@ class Fetcher:
         error: ClientError | None = None
         try:
             await offsets_at(
-                self._cluster, {each.tp: each.start for each in unresolved}, deadline, self._isolation, found
+                self._cluster, {each.tp: self._start(each) for each in unresolved}, deadline, self._isolation, found
             )
         except ClientError as raised:
             error = raised
         finally:
             for each, token in unresolved.items():
-                if each.token == token and each.tp in found:
+                if each.token != token or each.fetch_at >= 0:
+                    continue
+                if each.tp in found:
                     each.resolved(found[each.tp])
-                elif each.token == token and error is not None:
+                elif error is not None:
                     self._handle_failure(each, error)
             self._resolving = False
             self.pump_soon()
