@@ -120,4 +120,7 @@ with_examples(root, "")
 
 def main() -> None:
     open_streams()
-    sys.exit(run(root, sys.argv[1:]))
+    status = run(root, sys.argv[1:])
+    if status and (exits := sys.modules.get("nebula.client.exits")):
+        exits.forget_losses()  # the status 1 would replace one that names the cause
+    sys.exit(status)

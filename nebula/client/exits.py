@@ -50,6 +50,11 @@ def check_at_exit(lost: LostOutputs) -> None:
             _losses.append(entry)
 
 
+def forget_losses() -> None:
+    """Leave the exit status to a program that has reported its failure."""
+    _losses.clear()
+
+
 def report_losses() -> bool:
     """Return whether this process has lost a record without the program's knowledge, and log that."""
     failures = [output for process, lost in _losses if process == os.getpid() for output in lost.unread()]
