@@ -53,8 +53,8 @@ class BrokerTests(SynchronousTestCase):
 
     def test_nothing_is_left(self) -> None:
         """If this failed, a long test suite would run out of threads, files or room in /tmp."""
-        with Broker():  # what is loaded or reserved once for all
-            pass
+        with Broker() as first:  # what is loaded or reserved once for all
+            first.client()
         before = left()
         with Broker() as broker:
             broker.client().publish("alerts", "key", "Hello")
