@@ -18,7 +18,6 @@ import duckdb
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from nebula.cli.sql_ordering import OrderCheck, ordered_names
 from nebula.tables.column_types import MAX_DECIMAL_DIGITS
 from nebula.tables.shapes import OWN
 from nebula.tables.writing import unique_names
@@ -60,7 +59,6 @@ class TopicCatalog:
         self._placeholders: list[str] = []
         self.opened: dict[str, TableBatches] = {}
         """The opened topics, by lowercase table name."""
-        self.streams: list[TopicStream] = []
 
     def prepare(self) -> None:
         """Configure the database, and create the placeholders.
@@ -108,15 +106,6 @@ class TopicCatalog:
             )
             listing = f"select unnest(?::text[]) as name union {created} order by name"
             return self._database.sql(listing, params=[list(self._client.topics())])
-        relation = self._bound(statement)
-        if names := ordered_names(self._database, statement.query) if self.opened else set():
-            self.report_unused_types()
-            names -= {name.lower() for name in self._options["types"] or ()}
-        for stream in self.streams:
-            stream.check_order(names, [token for quote, token in self._tokens if quote == "'"])
-        return relation
-
-    def _bound(self, statement: Any) -> Any:
         while True:
             try:
                 return self._database.sql(statement)
@@ -160,8 +149,7 @@ class TopicCatalog:
         for notice in batches._new_notices():
             self._notify(notice)
         self.opened[name.lower()] = batches
-        self.streams.append(TopicStream(batches, lambda text: self._notify(f"{topic}: {text}")))
-        self._database.register(name, self.streams[-1])
+        self._database.register(name, TopicStream(batches, lambda text: self._notify(f"{topic}: {text}")))
 
     def _topic(self, name: str) -> str:
         """The topic that a table name stands for.
@@ -204,17 +192,6 @@ class TopicStream:
         self._notify = notify
         self._renamed = self._renamed_type(pa.struct(batches.schema), "")
         self._schema = pa.schema({each.name: _in_microseconds(each.type) for each in self._renamed})
-        self._order: OrderCheck | None = None
-        self._refusal: click.ClickException | None = None
-
-    @property
-    def failure(self) -> Exception | None:
-        """The exception that has ended the stream. DuckDB keeps only its text."""
-        return self._refusal or self._batches.failure
-
-    def check_order(self, names: set[str], literals: list[str]) -> None:
-        """Check the columns that the next statement orders: now in the sample, and then in each batch that is read."""
-        self._order = OrderCheck(self._batches._sampled_rows(), names, literals) if names else None
 
     def _renamed_type(self, kind: pa.DataType, path: str) -> pa.DataType:
         """All fields that collide are renamed.
@@ -249,12 +226,6 @@ class TopicStream:
 
     def _converted(self) -> Iterator[pa.RecordBatch]:
         for batch in self._batches:
-            if self._order is not None:
-                try:
-                    self._order.check(pa.table(batch))
-                except click.ClickException as refusal:
-                    self._refusal = refusal
-                    raise
             yield pa.record_batch(
                 list(map(self._column, batch.columns, self._renamed, strict=True)), schema=self._schema
             )

@@ -73,11 +73,6 @@ class TableBatches:
         self._reported.update(notices)
         return [f"{self._topic}: {each}" for each in notices]
 
-    def _sampled_rows(self) -> pa.Table:
-        """The records from which the types were inferred."""
-        tables = [table for raw in self._sample if (table := self._shape.widened(raw)) is not None]
-        return pa.concat_tables(tables) if tables else self.schema.empty_table()
-
     async def _open(self, since: Start, until: Start, partitions: Sequence[int] | None) -> None:
         """Fix the range, and find the types in a sample.
         An empty range has the columns of the topic's newest records."""

@@ -3,6 +3,8 @@
 - `batches` converts record batches to columns of bytes.
 - `shapes` gives those columns their types, and splits values into a column for each field.
 - `column_types` infers and widens the types.
+- `text_types` converts text that holds only numbers or times.
+- `json_schema_types` derives the types that a JSON Schema declares.
 - `json_reading` parses values as JSON.
 - `conversion` converts decoded values to cells of a given type.
 - `writing` writes tables as an Arrow stream, Parquet, CSV or JSON lines.

@@ -2,7 +2,7 @@
 
 JSON is read a batch at a time (`json_reading`). A batch that cannot be read that way is split until the parts are
 small, and those are read record by record, which finds wider types or identifies the invalid record. Values with a
-schema are always read record by record.
+schema are always read record by record. `text_types` then converts the text that holds only numbers or times.
 """
 
 from collections import Counter
@@ -10,6 +10,7 @@ from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
 from datetime import datetime
 from functools import cached_property
+from itertools import groupby
 from typing import Any
 
 import pyarrow as pa
@@ -47,6 +48,7 @@ from nebula.tables.column_types import (
 )
 from nebula.tables.conversion import MAX_COLUMNS, as_cell_text, nanoseconds, row_converter
 from nebula.tables.json_reading import leaves, read_batch, read_object, read_value, with_rounded_fractions
+from nebula.tables.text_types import Form, TextTypes, text_kind
 from nebula.tables.writing import NANOSECONDS
 
 Registered = Callable[[int | str | None, str, bool], ParsedSchema | None]
@@ -56,6 +58,7 @@ VALUES, INVALID_POLICIES = ("auto", "json", "schema", "text", "bytes"), ("error"
 OWN = ("_partition", "_offset", "_time", "_key", "_headers", "_value", "_error")
 FEW, SPLIT_PARTS = 128, 16
 """The maximum number of rows that Python reads one by one, and the number of parts into which more are split."""
+VALUES_ARE_TEXT = "_value is the stored text, and sorts as text; to compare numbers, cast it, as in _value::double"
 UNREADABLE = (ValueError, TypeError, ArithmeticError, RecursionError, pa.ArrowException)
 
 
@@ -111,6 +114,10 @@ class Shape:
         or a dict like this one."""
         self._declared: dict[object, set[str]] = {}
         """For each schema or message type seen, the fields whose types it declares."""
+        self._typed_by_schema: set[str] = set()
+        """The fields of Avro and Protobuf schemas. Those have types for numbers and times, so their text is text."""
+        self._texts = TextTypes()
+        self._are_values_numbers = False
         self._plain = {"key": TEXT, "header": TEXT, "value": BYTES if values == "bytes" else TEXT}
         self._keys_have_schemas = False
         self._evolutions: dict[object, tuple[dict[str, str], dict[str, Any]]] = {}
@@ -158,8 +165,12 @@ class Shape:
             with suppress(*UNREADABLE):  # a file of Protobuf may have no message
                 self._declare(latest, b"\0")
         keys = (self._kind(key, "key", headers) for raw in batches for key, headers in _cells(raw, "key"))
-        self._keys_have_schemas = next(keys, "") == "schema" and all(kind == "schema" for kind in keys)
+        if self._requested_format != "bytes":
+            self._keys_have_schemas = next(keys, "") == "schema" and all(kind == "schema" for kind in keys)
         self._build_schema()
+        if self._requested_format == "auto" and not self._has_fields and batches:
+            texts = _as_text(pa.concat_arrays([raw["value"] for raw in batches]))
+            self._are_values_numbers = texts is not None and text_kind(texts).form is Form.NUMBER
         for raw in batches:
             self.widened(raw)
         for raw in batches if self.has_inferred_decimals else ():
@@ -167,9 +178,11 @@ class Shape:
 
     @property
     def has_inferred_decimals(self) -> bool:
-        """Whether `widened` must see the records twice: numbers before the first long one have not set its scale."""
+        """Whether `widened` must see the records twice.
+        Numbers before the first long one, or before the first one in a string, have not set the scale."""
         declared = set(self._stated).union(*self._declared.values())
-        return any(has_decimals(each.type) for each in self._fields if each.name not in declared)
+        inferred = (each.type for each in self._fields if each.name not in declared)
+        return self._texts.has_missed_cells or any(map(has_decimals, inferred))
 
     def _kind(self, data: bytes, part: str, headers: Sequence[tuple[str, bytes | None]]) -> str:
         try:
@@ -197,7 +210,7 @@ class Shape:
         if schema is None:
             raise ValueError(f"schema {framed[0]} is unknown")
         if schema.kind == "JSON":
-            return read_value(framed[1]), ()
+            return read_value(framed[1]), self._declare(schema, b"") if widen else ()
         try:
             found = decode_value(schema, framed[1])
         except UndecodableValue as error:
@@ -240,8 +253,12 @@ class Shape:
         return self._evolutions[schema]
 
     def _declare(self, schema: Any, payload: bytes) -> set[str]:
-        """Record the types that a schema declares, once, and return their fields.
-        A JSON Schema is too permissive to declare any."""
+        """Record the types that a schema declares, once. Return the fields whose types no value can widen."""
+        if schema.kind == "JSON" and schema not in self._declared:
+            from nebula.tables.json_schema_types import JsonSchemaKinds
+
+            self._add_declared(JsonSchemaKinds(self._texts).fields(schema))
+            self._declared[schema] = set()
         message = schema.message_type(payload)[0] if hasattr(schema, "message_type") else None
         if (message or schema) not in self._declared:
             kinds = DeclaredKinds(self._as_declared).fields(
@@ -252,14 +269,21 @@ class Shape:
                 newest = DeclaredKinds(self._as_declared).fields(self._newest.definition, None)
                 kinds = {renamed.get(name, name): each for name, each in kinds.items()}
                 kinds |= {name: newest[name] for name in defaults}
-            self._check_column_count(kinds)
+            self._add_declared(kinds)
+            self._typed_by_schema.update(kinds)
             if message is not None:
                 self._protobuf_times |= {name for name, kind in kinds.items() if has_times(kind)}
-            for name, kind in kinds.items():
-                self._found[name] = None if name in self._stated else wider_kind(self._found.get(name), kind)
             # A union of long and double is float64 only as long as that rounds no value.
             self._declared[message or schema] = {name for name, kind in kinds.items() if kind not in (None, FLOAT64)}
         return self._declared[message or schema]
+
+    def _add_declared(self, kinds: dict[str, Any]) -> None:
+        self._check_column_count(kinds)
+        for name, kind in kinds.items():
+            self._found[name] = None if name in self._stated else wider_kind(self._found.get(name), kind)
+
+    def _converts_text(self, name: str) -> bool:
+        return name not in self._stated and name not in self._typed_by_schema
 
     def _build_schema(self) -> None:
         """Build the schema from the types found so far."""
@@ -274,7 +298,8 @@ class Shape:
             while field.name in OWN and name in taken:
                 name += "_"
             taken.add(name)
-            column_types[name] = field.type
+            converts = self._converts_text(field.name)
+            column_types[name] = self._texts.type_of(field.type, (field.name,)) if converts else field.type
         if not self._has_fields:
             column_types["_value"] = self._plain["value"]
         if self._on_invalid == "keep":
@@ -296,11 +321,12 @@ class Shape:
     def notices(self) -> list[str]:
         """Notices for the user about the columns."""
         if not self._has_fields:
-            return []
+            return [VALUES_ARE_TEXT] if self._are_values_numbers else []
         notices = [
             f"no record has the field {name!r}; did you mean {suggestion!r}?"
             for name, suggestion in self.miscased().items()
         ]
+        notices += self._texts.notices()
         if self._has_reshaped_schema and self._as_declared is None:
             notices.append(RESHAPED.format(option="the option as_declared (--as-declared)"))
         for name, column in zip(self._found, self.schema.names[5:], strict=False):
@@ -312,7 +338,7 @@ class Shape:
         """Like `rows`, but widen the inferred types to fit these records. None if the types changed, or an invalid
         record is not allowed.
         """
-        before = self.schema
+        before = self.schema, self._fields
         pairs = raw["headers"].flatten()
         is_value_fixed = self._has_fields or self._requested_format != "auto"
         is_fixed = {"key": self._keys_have_schemas, "header": False, "value": is_value_fixed}
@@ -321,15 +347,24 @@ class Shape:
                 self._plain[part] = BYTES
                 self._build_schema()
         invalid: dict[int, str] = {}
-        parts = self._decode_parts(raw, 0, invalid, True) if self._has_fields else []
-        if self.schema != before:
+        parts = self._widen_fields(raw, invalid) if self._has_fields else []
+        if (self.schema, self._fields) != before:
             if self.has_inferred_decimals:
-                self._decode_parts(raw, 0, {}, True)
+                self._widen_fields(raw, {})
             return None
         try:
             return self._join_columns(raw, parts, invalid)
         except RecordSchemaMismatch:
             return None
+
+    def _widen_fields(self, raw: pa.RecordBatch, invalid: dict[int, str]) -> list[pa.Table]:
+        parts = self._decode_parts(raw, 0, invalid, True)
+        for _schema, run in groupby(parts, lambda part: part.schema):
+            table = pa.concat_tables(run)
+            for name in filter(self._converts_text, table.column_names):
+                self._texts.widen(table[name].combine_chunks(), (name,))
+        self._build_schema()
+        return parts
 
     # ── converting ──
 
@@ -463,7 +498,8 @@ class Shape:
             self._header_lists(raw, invalid),
         ]
         if self._has_fields:
-            columns += pa.concat_tables(parts).columns if parts else self._fields.empty_table().columns
+            fields = pa.concat_tables(parts) if parts else self._fields.empty_table()
+            columns += [self._field_column(name, fields[name], invalid) for name in self._fields.names]
         else:
             columns.append(self._plain_column(raw["value"], "value", invalid))
         if invalid and self._on_invalid == "error":
@@ -481,6 +517,12 @@ class Shape:
             self.skipped += len(invalid)
             return table.filter(errors.is_null())
         return table
+
+    def _field_column(self, name: str, column: pa.ChunkedArray, invalid: dict[int, str]) -> pa.Array | pa.ChunkedArray:
+        if not self._converts_text(name) or self._texts.is_final(column.type, (name,)):
+            return column
+        # Without a policy for invalid records, the first one ends the search.
+        return self._texts.converted(column.combine_chunks(), (name,), invalid, self._on_invalid != "error")
 
     def _plain_column(self, column: pa.Array, part: str, invalid: dict[int, str]) -> pa.Array:
         """Bytes as they are, or as text."""

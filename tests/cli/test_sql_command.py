@@ -105,42 +105,19 @@ class TopicTests(CommandCase):
         self.expect(1, f"{query} --thorough", "RecordSchemaMismatch")
 
     def test_numbers_are_not_compared_as_text(self):
-        """If this failed, the greatest of 9.5 and 100.25 would be 9.5, or a harmless query would be refused."""
-        broker = self.enterContext(Broker())
-        self.address, client = broker.bootstrap, broker.client()
-        row = '{"long": %s, "cell": "%s", "mixed": %s, "zip": "%s", "o": {"n": "%s"}}'
-        rows = ("9.5", "9.5", "9.5", "01067", "9"), ("100.25", "100.25", "100.25", "80331", "10")
-        rows += (("3." + "3" * 28, "", '"n/a"', "10115", "1"),)
-        client.publish_many("sales", [(None, row % each) for each in rows], partition=0)
-        for query, expected in (
-            ("'select max(long)::double a from sales'", 100.25),
-            ("'select max(cell) a from sales' --type cell=float", 100.25),
-            ("'select max(cell) a from sales' --type cell=text", "9.5"),
-            ("'select try_cast(cell as double) a, a as cell from sales order by cell desc limit 1'", 100.25),
-            ("'select max(zip) a, arg_max(cell, long) from sales'", "80331"),
-        ):
-            self.assertEqual(self.columns(0, f"sql {query}", "a"), [(expected,)])
-        for query in (
-            "select max(Cell) as cell from sales",
-            "select cell from sales order by 1",
-            "select cell from sales order by all",
-            "select min(a) from (select s.mixed a from sales s)",
-            "select rank() over (order by o.n) from sales",
-            "select arg_max(zip, cell) from sales",
-            "from sales where zip > '9000'",
-            "from sales where cell not between '1' and '50'",
-        ):
-            self.assertEqual(self.expect(1, f'sql "{query}"', "To compare numbers").out, "")
-
-    def test_numbers_outside_the_sample_are_not_compared_as_text(self):
-        """If this failed, one longer number in the middle of a topic would make a maximum wrong."""
+        """If this failed, a fraction in the middle of a topic would be missed, or keys could not be sorted."""
         self.patch(table_reading, "SAMPLED", 2)
         broker = self.enterContext(Broker())
         self.address, client = broker.bootstrap, broker.client()
-        for number in ("17", "20", "30", "100", "40", "50", "60"):
-            client.publish("sales", None, f'{{"n": "{number}"}}', partition=0)
-        self.assertEqual(self.expect(1, "sql 'select max(n) from sales'", "would be greater than '100'").out, "")
-        self.assertEqual(self.columns(0, "sql 'select max(n) a from sales' -s 4", "a"), [("60",)])
+        for number in ("17", "", "30", "100.5", "9", "50", "60"):
+            client.publish("sales", number, {"n": number, "rare": "8" * ("0.5" in number) or None}, partition=0)
+        for query, expected in (
+            ("select max(coalesce(n, 0)) a from sales", "100.5"),
+            ("select max(rare) a from sales", 8),
+            ("select _key a from sales order by _key desc limit 1", "9"),
+        ):
+            self.assertEqual(self.columns(0, f"sql '{query}'", "a"), [(expected,)])
+        self.assertEqual(self.columns(0, "sql 'select max(n) a from sales' --type n=text", "a"), [("9",)])
 
     def test_names_and_times_that_duckdb_would_misread(self):
         """If this failed, a query would read another field, or a distant time would overflow."""

@@ -144,7 +144,7 @@ class ShapeTests(SynchronousTestCase):
             {"n": 2, "x": 1.5, "mixed": {"a": "ü"}, "o": {"a": [], "b": "2026-11-25"}},
         ]
         table = table_of(values)
-        nested = pa.struct({"a": pa.list_(pa.int64()), "b": pa.string()})
+        nested = pa.struct({"a": pa.list_(pa.int64()), "b": pa.date32()})
         huge = pa.decimal128(38, 0)
         kinds = [pa.int64(), pa.float64(), pa.string(), nested, huge, pa.string(), pa.string(), pa.bool_()]
         self.assertEqual((table.column_names[-1], table.schema.types), ("_key_", kinds))

@@ -62,7 +62,7 @@ class InferenceTests(SynchronousTestCase):
             "99999999999999.99": False,
             "1.123456789012345678": False,
             "true": False,
-            '"1"': False,
+            '"01"': False,
         }.items():
             shape, late = Shape("t"), raw_of([b'{"a": [{"b": %s}]}' % text.encode()])
             shape.find([raw_of([{"a": [{"b": 0.5}]}])])
