@@ -17,9 +17,10 @@ from nebula.platforms import permissions_of_others
 BYTE_ORDER_MARKS = codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, codecs.BOM_UTF32_BE
 """The fifth, of UTF-32-LE, begins with that of UTF-16-LE."""
 SAVE = "Save the file as UTF-8"
-FORMULA_START = r"^[=+\-@\t\r]"
+FORMULA_START = r"^'*[=+\-@\t\r]"
 PLAIN_NUMBER = r"^[+-][0-9]+(\.[0-9]+)?([eE][+-]?[0-9]+)?$"
 """A spreadsheet runs a CSV cell that starts like a formula, unless it is a plain number.
+Text that looks like an escaped formula is escaped too, so that `unescape_formula` restores every cell.
 Both patterns are also valid for RE2."""
 _match_formula = re.compile(FORMULA_START).match
 
@@ -27,6 +28,11 @@ _match_formula = re.compile(FORMULA_START).match
 def escape_formula(cell: str) -> str:
     """A CSV cell that a spreadsheet shows as text instead of running it."""
     return f"'{cell}" if _match_formula(cell) and not re.fullmatch(PLAIN_NUMBER, cell) else cell
+
+
+def unescape_formula(cell: str) -> str:
+    """The inverse of `escape_formula`."""
+    return cell[1:] if cell.startswith("'") and escape_formula(cell[1:]) == cell else cell
 
 
 class UnclearText(ValueError):

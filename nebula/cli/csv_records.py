@@ -1,4 +1,8 @@
-"""Reads records from CSV files with a header row, for `nebula topic produce --csv`."""
+"""Reads records from CSV files with a header row, for `nebula topic produce --csv`.
+
+A file that quotes every name of its header row quotes all its text, as Nebula's exports do. There, an empty cell
+without quotes is null, and the `'` that protects a spreadsheet from a formula is removed.
+"""
 
 import csv
 import json
@@ -6,12 +10,23 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from itertools import chain
+from typing import Any
 
 from nebula.cli.output import format_count, printable
 from nebula.cli.record_lines import NumberedRecords, origin_names
 from nebula.records.json_text import JsonMember
-from nebula.records.lines import FIELDS, NULL, ORIGIN_FIELDS, RecordLine, foreign_fields, parse_fields
-from nebula.text_files import SAVE, UnclearText
+from nebula.records.lines import (
+    FIELDS,
+    NULL,
+    ORIGIN_FIELDS,
+    SPLIT_VALUES,
+    TABLE_COLUMNS,
+    RecordLine,
+    has_split_values,
+    parse_fields,
+    record_fields,
+)
+from nebula.text_files import SAVE, UnclearText, unescape_formula
 
 SEPARATORS = ",;\t"
 """Excel uses semicolons in locales that have a decimal comma."""
@@ -23,6 +38,8 @@ TITLE_LINES = 10
 """The maximum number of title lines above the header row."""
 MAX_CELL_LENGTH = 64 << 20
 """In characters. No record can have more bytes."""
+DOWNLOAD_START, DOWNLOAD_END = ["partition", "offset", "time", "key", "value"], ["headers", "other fields"]
+"""The columns of the console's download. Those between them repeat the fields of `value`."""
 _to_json = json.JSONEncoder(ensure_ascii=False).encode
 
 
@@ -38,10 +55,19 @@ def csv_records(
     csv.field_size_limit(MAX_CELL_LENGTH)
     skipped, buffered, separator = _find_header(texts, notify)
     has_spaces = bool(buffered) and 0 < buffered[0].count(separator) == buffered[0].count(separator + " ")
-    rows = csv.reader(chain(buffered, texts), delimiter=separator, strict=True, skipinitialspace=has_spaces)
+    quotes_text = bool(
+        buffered and re.fullmatch(rf'(?:(?:"[^"]*")++(?:{re.escape(separator)} ?|\s*\Z))++', buffered[0])
+    )
+    rows = csv.reader(
+        chain(buffered, texts),
+        delimiter=separator,
+        strict=True,
+        skipinitialspace=has_spaces,
+        quoting=csv.QUOTE_NOTNULL if quotes_text else csv.QUOTE_MINIMAL,
+    )
     line = skipped + 1
     try:
-        columns = Columns(next(rows, []), notify, whole_rows)
+        columns = Columns(next(rows, []), notify, whole_rows, quotes_text)
         line = skipped + rows.line_num + 1
         for cells in rows:
             yield line, None if columns.is_filler(cells) else columns.record(cells, line, null)
@@ -85,7 +111,8 @@ def _separator(line: str) -> str:
 
 def _cells(line: str, separator: str) -> list[str]:
     """The cells of one line, as names are compared."""
-    return [cell.strip().lower() for cell in next(csv.reader([line], delimiter=separator, skipinitialspace=True), [])]
+    cells = next(csv.reader([line], delimiter=separator, skipinitialspace=True), [])
+    return [TABLE_COLUMNS.get(name := cell.strip().lower()) or name for cell in cells]
 
 
 def _decoded(lines: Iterable[bytes]) -> Iterator[str]:
@@ -99,22 +126,32 @@ def _decoded(lines: Iterable[bytes]) -> Iterator[str]:
         yield from LINE.findall(text.removesuffix("\x1a"))  # DOS's end-of-file mark
 
 
-def _stripped(cells: list[str]) -> list[str]:
-    return [cell.strip().lstrip("\ufeff") for cell in cells]
+def _stripped(cells: list[Any]) -> list[str]:
+    return [(cell or "").strip().lstrip("\ufeff") for cell in cells]
 
 
-def _are_record_fields(names: list[str]) -> bool:
-    lowered = {name.lower() for name in names if name}
-    return "value" in lowered and not foreign_fields(lowered)
+def _download_fields(names: list[str]) -> list[str] | None:
+    """Like `record_fields`, for the console's download."""
+    start, repeated, end = names[:5], names[5:-2], names[-2:]
+    if (start, end) != (DOWNLOAD_START, DOWNLOAD_END) or not all(name.startswith("value.") for name in repeated):
+        return None
+    return ["partition", "", "timestamp", "key", "value", *[""] * len(repeated), "headers", ""]
 
 
 class Columns:
-    """The header row of a table."""
+    """The header row of a table. With `quotes_text`, a cell of the other rows may be None."""
 
-    def __init__(self, cells: list[str], notify: Callable[[str], object], whole_rows: bool) -> None:
+    def __init__(self, cells: list[str], notify: Callable[[str], object], whole_rows: bool, quotes_text: bool) -> None:
+        self._notify, self._quotes_text = notify, quotes_text
         self._header = _stripped(cells)
-        self._are_fields = not whole_rows and _are_record_fields(self._header)
-        self._names = [name.lower() for name in self._header] if self._are_fields else self._header
+        fields = None if whole_rows else record_fields(self._header)
+        if quotes_text and not whole_rows and not fields and (fields := _download_fields(self._header)):
+            notify("the records get their values from the column value, and not from the columns of its fields")
+        if not whole_rows and has_split_values(self._header):
+            raise UnclearText(f"the file is not imported, because {SPLIT_VALUES}. --whole-rows publishes rows as JSON")
+        self._are_fields = fields is not None
+        self._is_export = self._are_fields and {"_key", "_value"}.issubset(self._header)
+        self._names = fields or (list(map(unescape_formula, self._header)) if quotes_text else self._header)
         if duplicates := sorted(name for name, count in Counter(self._names).items() if name and count > 1):
             raise UnclearText(f"the header row names the column {duplicates[0]!r} twice")
         if self._are_fields and not ORIGIN_FIELDS.isdisjoint(self._names):
@@ -128,32 +165,48 @@ class Columns:
             notify("the columns are not just a record's value, key and so on, so each row is published as JSON")
         self._key = next((name for name in ("key", "Key", "KEY") if name in self._names), "")
         self._other_fields = [name for name in self._names if name not in ("", "key", "value")]
-        self._has_unnamed = "" in self._names
+        self._has_unnamed = "" in self._header
         self._rows = self._row_number = 0
 
-    def is_filler(self, cells: list[str]) -> bool:
+    def is_filler(self, cells: list[Any]) -> bool:
         """Whether a row is empty, or repeats the header."""
+        if self._quotes_text and self._are_fields:
+            if not any(cells) and "" not in cells:
+                self._notify("rows without any cell are skipped")
+                return True
+            if None in cells or (any(_stripped(cells)) and cells[1:] != self._header[1:]):
+                return False
         if len(self._names) <= 1 or not cells:
             return not cells
         return _stripped(cells[:1]) in ([""], self._header[:1]) and (
             not any(stripped := _stripped(cells)) or stripped == self._header
         )
 
-    def record(self, cells: list[str], line: int, null: bool) -> RecordLine:
+    def record(self, cells: list[Any], line: int, null: bool) -> RecordLine:
         """:raises UnclearText: the row is not a record."""
         self._rows += 1
-        if self._rows <= TITLE_LINES and not self._are_fields and cells[1:] and _are_record_fields(_stripped(cells)):
+        if self._rows <= TITLE_LINES and not self._are_fields and cells[1:] and record_fields(_stripped(cells)):
             raise UnclearText(f"line {line:,} looks like the header row. Delete the lines above it")
+        if self._quotes_text or self._is_export:
+            cells = [cell and unescape_formula(cell) for cell in cells]
         if len(cells) != len(self._names) or self._has_unnamed:
-            self._check_cells(cells, line)
+            self._check_cells([cell or "" for cell in cells], line)
         row = dict(zip(self._names, cells, strict=False))
         row.pop("", None)
         fields: dict[str, JsonMember] = {}
         if self._are_fields:  # empty cells are omitted
             for name in self._other_fields:
-                if cell := row[name].strip():
+                if cell := (row[name] or "").strip():
                     fields[name] = _to_json(cell), cell
-            fields["value"] = NULL if null and not row["value"] else ("", row["value"])
+            value = row["value"]
+            if value is None:
+                self._notify("this file quotes its text, so an empty value without quotes is null (a tombstone)")
+            elif not value and self._is_export and not self._quotes_text and not null:
+                raise UnclearText(
+                    f"line {line:,} may have an empty value or a tombstone, because the export was saved again without "
+                    "its quotes. Add -Z for tombstones, and write an empty value as `base64:`"
+                )
+            fields["value"] = NULL if value is None or (null and not value) else ("", value)
         else:
             fields["value"] = _to_json(row), None
         if row.get(self._key):
@@ -165,7 +218,7 @@ class Columns:
 
     def _check_cells(self, cells: list[str], line: int) -> None:
         """A column without a name must be empty, or only count the rows, as the first one of pandas does."""
-        names = self._names
+        names = self._header
         if any(names[len(cells) :]) or any(cell.strip() for cell in cells[len(names) :]):
             advice = "Delete any title above the header row. " if len(names) == 1 else ""
             raise UnclearText(

@@ -5,7 +5,7 @@ The CLI, the HTTP API and the console's downloads all read and write it here.
      "timestamp": 1795600800000}
 
 A key, value or header value is null, a string (UTF-8, or other bytes after `base64:`), or any other JSON,
-which is stored as written.
+which is stored as written. A row of a table with the column `_value` is a record line too.
 """
 
 import base64
@@ -32,6 +32,15 @@ ORIGIN_FIELDS = frozenset({"topic", "offset"})
 """The fields that say where a record was read. They are not published."""
 FIELDS = OWN_FIELDS | ORIGIN_FIELDS
 """The fields of a stored record's line."""
+TABLE_COLUMNS = {
+    "_key": "key", "_value": "value", "_headers": "headers", "_time": "timestamp", "_partition": "partition",
+    "_offset": "",
+}  # fmt: skip
+"""The field that each of a table's own columns holds. The offset is left out."""
+SPLIT_VALUES = (
+    "it is from a table with a column for each field, which does not tell how the values were stored; "
+    "export the topic with `--values text`, or `--values bytes` for binary values (over HTTP, `values=`)"
+)
 MAX_HEADERS = 10_000
 """The maximum number of headers in a line. Each takes about 400 bytes of memory until it is stored."""
 MAX_HEADER_NAME_BYTES = 32_767
@@ -70,7 +79,11 @@ def as_text(data: Buffer | None) -> str | None:
         text = bytes(data).decode()
     except UnicodeDecodeError:
         text = BASE64
-    return BASE64 + base64.b64encode(data).decode() if text.startswith(BASE64) else text
+    return as_base64(data) if text.startswith(BASE64) else text
+
+
+def as_base64(data: Buffer) -> str:
+    return BASE64 + base64.b64encode(data).decode()
 
 
 def from_text(text: str) -> bytes:
@@ -80,6 +93,14 @@ def from_text(text: str) -> bytes:
         with suppress(ValueError):
             return base64.b64decode(text[len(BASE64) :].replace("\r", "").replace("\n", ""), validate=True)
     return _utf8(text)
+
+
+def unclear_cells(field: str) -> str:
+    """A pattern, also for RE2, of the keys or values that a CSV file must have in base64 to be read back.
+
+    Zero bytes indicate UTF-16, a row of column names is a repeated header, and a blank key is no key.
+    """
+    return r"\x00|^\s*$" if field == "key" else r"\x00|(?i:^_?value$)"
 
 
 def format_line(
@@ -117,10 +138,21 @@ def foreign_fields(names: Collection[str]) -> AbstractSet[str]:
     return _NO_NAMES if allowed.issuperset(names) else set(names) - allowed
 
 
+def record_fields(columns: Sequence[str]) -> list[str] | None:
+    """The field that each column of a table holds, or "" for none. None if the rows are not records."""
+    fields = [TABLE_COLUMNS.get(name, name) for name in map(str.lower, columns)]
+    return fields if "value" in fields and not foreign_fields(set(fields) - {""}) else None
+
+
+def has_split_values(columns: Collection[str]) -> bool:
+    """Whether columns are those of an exported topic whose values were split into their fields."""
+    return "_key" in columns and "_value" not in columns and ("_headers" in columns or "_offset" in columns)
+
+
 def unknown_fields(line: bytes) -> AbstractSet[str] | None:
     """The fields of a line that records do not have. None if the line is not an object that has a value."""
     with suppress(ValueError, RecursionError):
-        names = {name for name, _value in members(_decode_line(line))}
+        names = {TABLE_COLUMNS.get(name, name) for name, _value in members(_decode_line(line))} - {""}
         return names - FIELDS if "value" in names else None
     return None
 
@@ -190,9 +222,20 @@ def _fields_in(text: str) -> dict[str, JsonMember]:
         if name in row:
             raise ValueError(f"it has the field {name[:50]!r} twice")
         row[name] = value
-    if "value" not in row:
+    return row if "value" in row and row.keys() <= FIELDS else _fields_of_table_row(row)
+
+
+def _fields_of_table_row(row: dict[str, JsonMember]) -> dict[str, JsonMember]:
+    fields = {TABLE_COLUMNS.get(name, name): value for name, value in row.items()}
+    if len(fields) < len(row):
+        raise ValueError("it has a field twice, with and without a leading underscore")
+    if "_offset" in row:
+        del fields[""]
+    if has_split_values(row):
+        raise ValueError(SPLIT_VALUES)
+    if "value" not in fields:
         raise ValueError("it has no value")
-    return row
+    return fields
 
 
 def _unquoted(member: JsonMember) -> str:

@@ -1,6 +1,5 @@
 """Writes tables incrementally as an Arrow stream, Parquet, CSV or JSON lines, so output can be larger than memory."""
 
-import base64
 import io
 import json
 import math
@@ -17,6 +16,7 @@ import pyarrow.compute as pc
 
 from nebula.errors.client import InvalidArgument
 from nebula.records.json_text import dumps
+from nebula.records.lines import BASE64, as_base64, record_fields, unclear_cells
 from nebula.tables import FORMATS
 from nebula.text_files import FORMULA_START, PLAIN_NUMBER, escape_formula
 
@@ -32,6 +32,9 @@ _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 _encode_as_lines = json.JSONEncoder(ensure_ascii=False, separators=("\n", ":")).encode
 """Writes a list of scalars with a line for each."""
 TEXT = pa.large_string()
+TEXT_HEADERS, BINARY_HEADERS = (
+    pa.list_(pa.struct({"name": pa.string(), "value": kind})) for kind in (pa.string(), pa.binary())
+)
 TextParts = list[Any]
 """The text of each row in parts: a `str` is the same in all rows, and an array of `TEXT` has a cell for each."""
 UNESCAPED_IN_JSON = bytes(each for each in range(0x20, 0x100) if each not in b'"\\')
@@ -44,7 +47,7 @@ def plain(value: Any) -> Any:
     if value is None or isinstance(value, str | int) or (isinstance(value, float) and math.isfinite(value)):
         return value
     if isinstance(value, bytes):
-        return "base64:" + base64.b64encode(value).decode()
+        return as_base64(value)
     if isinstance(value, Decimal) and value.is_finite() and abs(value.adjusted()) < 100:
         return f"{value:f}"
     return value.isoformat() if isinstance(value, date | time) else str(value)
@@ -247,6 +250,7 @@ class TableWriter:
         self._escape_formulas = escape_formulas
         self.escaped = 0
         """Cells and column names that were escaped."""
+        self._record_fields = record_fields(schema.names) if form in ("csv", "ndjson") else None
         self._buffered: list[pa.Table] = []
         self._buffered_bytes = 0
         self._writer: Any = None
@@ -263,6 +267,9 @@ class TableWriter:
 
     def write(self, table: pa.Table) -> bytes:
         """Add a table, and return the file's next bytes. Some of the table may be buffered for a later call."""
+        if self._record_fields:
+            columns = map(self._importable, self._record_fields, table.columns, strict=True)
+            table = pa.table(list(columns), table.column_names)
         if self._form == "ndjson":
             return b"".join(map(_json_lines, filter(len, table.to_batches())))
         if self._form == "csv":
@@ -280,6 +287,21 @@ class TableWriter:
             self._flush()
             self._writer.close()
         return self._take_output()
+
+    def _importable(self, field: str, column: pa.ChunkedArray) -> pa.Array | pa.ChunkedArray:
+        """A field of records, with base64 in place of the text that `nebula produce` would read as other bytes."""
+        if field == "headers" and column.type == TEXT_HEADERS:
+            values = pc.struct_field(pc.list_flatten(column), "value")
+            return column.cast(BINARY_HEADERS) if pc.any(pc.starts_with(values, BASE64)).as_py() else column
+        if field not in ("key", "value") or not pa.types.is_string(column.type):
+            return column
+        patterns = [f"^{BASE64}"]
+        if self._form == "csv":
+            patterns += [unclear_cells(field)] + [f"^'{FORMULA_START[1:]}"] * (not self._escape_formulas)
+        column = column.combine_chunks()
+        is_unclear = pc.match_substring_regex(column, "|".join(patterns)).fill_null(False)
+        encoded = [as_base64(each.encode()) for each in column.filter(is_unclear).to_pylist()]
+        return pc.replace_with_mask(column, is_unclear, pa.array(encoded, column.type)) if encoded else column
 
     def _write_csv(self, table: pa.Table, header: bool) -> None:
         from pyarrow import csv

@@ -3,13 +3,15 @@
 import csv
 import io
 import json
+import re
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
+from typing import Literal
 
 from nebula.broker.admin.responses.records import RecordPart, RecordRow, SearchLine
 from nebula.model import NebulaError
 from nebula.records.json_text import JsonNumber, dumps
-from nebula.records.lines import as_text
+from nebula.records.lines import as_base64, as_text, unclear_cells
 from nebula.text_files import escape_formula
 
 LINES, TABLE = b"application/x-ndjson", b"text/csv; charset=utf-8"
@@ -22,6 +24,7 @@ WRITE_BYTES = 64 << 10
 _encode = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode
 _decode = json.JSONDecoder(parse_float=JsonNumber, parse_constant=int).decode
 """Parses JSON. `int` rejects NaN and Infinity, which are not JSON."""
+_find_unclear = {field: re.compile(unclear_cells(field)).search for field in ("key", "value")}
 
 
 class IncompleteDownload(NebulaError):
@@ -66,6 +69,12 @@ def _text(part: RecordPart | None) -> str | None:
     return as_text(bytes.fromhex(part["text"].partition(" ")[0]) if is_hex else part["text"].encode(errors="replace"))
 
 
+def _importable(record: RecordRow, field: Literal["key", "value"]) -> str | None:
+    """The key or the value as a cell from which `nebula produce --csv` gets the same bytes."""
+    text = _text(record[field])
+    return as_base64(text.encode()) if text is not None and _find_unclear[field](text) else text
+
+
 def _structure_text(part: RecordPart | None) -> str | None:
     """The text of a value that is a JSON object or array; None for any other value."""
     if part is None or part["kind"] in ("text", "hex") or not (text := part["text"]).startswith(("{", "[")):
@@ -83,9 +92,13 @@ def _parsed(text: str | None) -> object:
 
 
 def _json_line(record: RecordRow) -> bytes:
-    """Encode a record as a line. A JSON value is copied verbatim, so that long numbers keep their digits."""
-    structure = _structure_text(record["value"])
-    value = structure.replace("\n", " ").replace("\r", " ") if structure else _quoted(record["value"])
+    """Encode a record as a line. A JSON value is copied verbatim, so that long numbers keep their digits.
+    Stored JSON that a line cannot hold unchanged is written as a string."""
+    part = record["value"]
+    structure = _structure_text(part) or ""
+    value = structure.replace("\n", " ").replace("\r", " ").rstrip()
+    if not value or (part is not None and part["kind"] == "json" and value != structure):
+        value = _quoted(part)
     headers = ",".join([f"[{_encode(each['name'])},{_quoted(each['value'])}]" for each in record["headers"]])
     return (
         f'{{"topic":{_encode(record["topic"])},"partition":{record["partition"]},"offset":{record["offset"]},'
@@ -113,8 +126,9 @@ def _cell(value: object) -> object:
 
 
 class RecordTable:
-    """Records as CSV, with a column for each field of their values.
+    """Records as CSV, with a column for the whole value, and one for each of its fields.
 
+    All cells but nulls are quoted, which lets `nebula produce --csv` tell a tombstone from an empty value.
     Fields that first appear after the header was sent go into the last column, as JSON.
     """
 
@@ -124,7 +138,7 @@ class RecordTable:
         """The rows that wait for the header; None once that is sent."""
         self._bytes = 0
         self._output = io.StringIO()
-        self._writer = csv.writer(self._output)
+        self._writer = csv.writer(self._output, quoting=csv.QUOTE_NOTNULL)
 
     def add(self, record: RecordRow) -> bytes:
         """Add a record, and return the bytes that can be sent now."""
@@ -133,9 +147,11 @@ class RecordTable:
             "partition": record["partition"],
             "offset": record["offset"],
             "time": _format_time(record["timestamp"]),
-            "key": _text(record["key"]),
+            "key": _importable(record, "key"),
+            "value": _importable(record, "value"),
         }
-        _add_fields(row, "value", _text(record["value"]) if structure is None else structure)
+        if isinstance(structure, dict) and structure:
+            _add_fields(row, "value", structure)
         row["headers"] = [[each["name"], _text(each["value"])] for each in record["headers"]] or None
         if self._buffered_rows is None:
             return self._lines([self._cells(row)])
@@ -150,9 +166,8 @@ class RecordTable:
         if rows is None:
             return b""
         names = dict.fromkeys(name for row in rows for name in row if name.startswith("value."))
-        value_column = ["value"] if not names or any(row.get("value") is not None for row in rows) else []
         self._columns = dict.fromkeys(
-            ["partition", "offset", "time", "key", *value_column, *[*names][:MAX_COLUMNS], "headers"]
+            ["partition", "offset", "time", "key", "value", *[*names][:MAX_COLUMNS], "headers"]
         )
         return "\ufeff".encode() + self._lines([[*self._columns, "other fields"], *map(self._cells, rows)])
 

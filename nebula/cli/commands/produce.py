@@ -4,6 +4,7 @@ import os
 import shlex
 from collections.abc import Callable, Iterable
 from functools import cache, partial
+from pathlib import PurePath
 from typing import TYPE_CHECKING, Any, BinaryIO
 
 import click
@@ -20,6 +21,7 @@ from nebula.cli.record_lines import (
     lines_of,
     size_of,
     text_records,
+    unless_json_document,
     without_ends,
     would_wait,
 )
@@ -55,7 +57,8 @@ class RecordsFile(click.File):
     "as_csv",
     is_flag=True,
     help="Read FILE as CSV with a header row. "
-    "Columns named value, key, headers, timestamp and partition are those fields, as with -J. "
+    "Columns named value, key, headers, timestamp and partition are those fields, as with -J, "
+    "and so are the columns of Nebula's own exports. "
     "With any other column, or without value, each row is published as JSON.",
 )
 @click.option(
@@ -101,6 +104,7 @@ def produce(
     """Publish each line of FILE (default: standard input) to TOPIC. Exits once a quorum has all records on disk.
 
     A regular file is checked completely before its first record is published. A pipe is published as it arrives.
+    A file that ends with .gz, .bz2, .xz or .zst is decompressed.
 
     With -J, records keep the timestamp and partition given in their lines,
     so `consume -J` piped into `produce -J` copies a topic.
@@ -118,13 +122,15 @@ def produce(
     def records(lines: Iterable[bytes]) -> NumberedRecords:
         if as_csv:
             return csv_records(lines, notify, null, whole_rows)
+        if not messages and not file.isatty():
+            lines = unless_json_document(lines)
         if as_json:
             return json_records(lines, notify)
         return text_records(lines if messages else without_ends(lines), delimiter, fixed_key, null, tuple(pairs))
 
     if not messages and file.isatty():
         notify("enter one record per line; press Ctrl-D to finish")
-    elif not as_csv and not as_json and str(getattr(file, "name", "")).endswith(".csv"):
+    elif not as_csv and not as_json and ".csv" in PurePath(str(getattr(file, "name", "")).lower()).suffixes:
         notify("each line is published unchanged, including the first; add --csv to read the file as CSV")
     from nebula.cli.record_import import RecordImport
 

@@ -41,9 +41,9 @@ class DownloadTests(SynchronousTestCase):
         """If this failed, `jq .value.id` would give nothing,
         or a copy by `nebula produce -J` would have other records."""
         values = b'{"id": 7}', b"text", b"\x00\xff", None, b"base64:abcd", b'{"x": NaN}'
-        lines = saved("json", *values, b'{\n"n": 0.10000000000000000001}').splitlines()
+        values += b'{"n": 0.10000000000000000001}', b'{\n"n": 1}', b"[1] "
+        lines = saved("json", *values).splitlines()
         self.assertEqual(json.loads(lines[0])["value"]["id"], 7)
-        self.assertIn(b"0.10000000000000000001", lines.pop())
         copies = [parse_line(line) for line in lines]
         self.assertEqual(tuple(copy.value for copy in copies), values)
         self.assertEqual(
@@ -68,19 +68,21 @@ class DownloadTests(SynchronousTestCase):
     def test_exact_cells(self) -> None:
         """If this failed, a CSV file would round the numbers in a list, or lose a time beyond the year 9999."""
         text = saved("csv", b'{"l": [12345678901234567.89, 1E2]}', timestamp=253402300800001).decode()
-        self.assertIn(',253402300800001,k,"[12345678901234567.89, 1E2]",', text)
+        self.assertIn(',"253402300800001","k",', text)
+        self.assertIn(',"[12345678901234567.89, 1E2]",', text)
 
     def test_large_timestamps(self) -> None:
         """If this failed, a timestamp that was written in nanoseconds would lose its last digits."""
         for form in "csv", "json":
-            self.assertIn(b"1766223594123456789,", saved(form, b"v", timestamp=1766223594123456789))
+            self.assertIn(b"1766223594123456789", saved(form, b"v", timestamp=1766223594123456789))
 
     def test_a_field_that_comes_late(self) -> None:
         """If this failed, a field that the first records do not have would be lost."""
         self.patch(downloads, "SAMPLE_RECORDS", 3)
         rows = table(*[b'{"id": 1}'] * 3, b'{"id": 2, "new": "x"}', b"plain")
         self.assertEqual(len(rows), 5)
-        self.assertEqual([row["other fields"] for row in rows[-3:]], ["", '{"value.new": "x"}', '{"value": "plain"}'])
+        self.assertEqual([row["other fields"] for row in rows[-3:]], ["", '{"value.new": "x"}', ""])
+        self.assertEqual(rows[-1]["value"], "plain")
 
     def test_a_search_that_fails(self) -> None:
         """If this failed, a file that lacks records would look whole."""
