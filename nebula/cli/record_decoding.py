@@ -69,7 +69,11 @@ def decoded_records(
         except (UndecodableValue, RegistryRefusal, ClientError, RecursionError) as error:
             if type(error).__name__ not in warned:
                 warned.add(type(error).__name__)
-                click.echo(f"the {part} at offset {record.offset} could not be decoded: {printable(error)}", err=True)
+                click.echo(
+                    f"the {part} at offset {record.offset} could not be decoded: {printable(error)}. "
+                    "It is printed as stored, and so are later ones without another notice",
+                    err=True,
+                )
         return data
 
     decoder = SchemaDecoder(read)

@@ -23,6 +23,7 @@ from nebula.tables.shapes import OWN
 from nebula.tables.writing import unique_names
 
 if TYPE_CHECKING:
+    from nebula.cli.sql_export import GroupExport
     from nebula.client import NebulaClient
     from nebula.client.table_reading import TableBatches
 
@@ -48,8 +49,17 @@ def quoted(name: str) -> str:
 class TopicCatalog:
     """Runs the statements of one query, and opens the topics that they read."""
 
-    def __init__(self, client: NebulaClient, database: Any, text: str, options: dict[str, Any], notify: Notify) -> None:
+    def __init__(
+        self,
+        client: NebulaClient,
+        database: Any,
+        text: str,
+        options: dict[str, Any],
+        notify: Notify,
+        export: GroupExport | None,
+    ) -> None:
         """:param options: arguments for `table_batches`."""
+        self._export = export
         self._client = client
         self._database = database
         self._options = options
@@ -65,6 +75,8 @@ class TopicCatalog:
 
         :raises click.ClickException: an unquoted name would read a file.
         """
+        if self._export is not None:
+            self._export.check_query({token.lower() for quote, token in self._tokens if not quote})
         self._database.execute("set enable_progress_bar = false; set TimeZone = 'UTC'")
         self._database.execute(f"create schema {PLACEHOLDERS}; set search_path = 'main,{PLACEHOLDERS}'")
         for name in self._dotted_names():
@@ -141,11 +153,14 @@ class TopicCatalog:
 
     def _open(self, name: str) -> None:
         topic = self._topic(name)
-        batches = self._client.table_batches(topic, **self._options)
+        options = self._options if self._export is None else self._options | self._export.begin(topic)
+        batches = self._client.table_batches(topic, **options)
         if miscased := batches._shape.miscased():  # names in SQL ignore case, and so does --type
             types = {miscased.get(field, field): kind for field, kind in self._options["types"].items()}
-            batches = self._client.table_batches(topic, **self._options | {"types": types})
+            batches = self._client.table_batches(topic, **options | {"types": types})
         batches._shape.limit_decimals(MAX_DECIMAL_DIGITS)
+        if self._export is not None:
+            self._export.keep_types(batches, self._notify)
         for notice in batches._new_notices():
             self._notify(notice)
         self.opened[name.lower()] = batches

@@ -56,6 +56,10 @@ class TableBatches:
         """Whether the caller has declared that the values reference schemas.
         Schemas of other topics then decode them too."""
         self._spans: Spans = {}
+        self._bounds: Spans = {}
+        """Like `_spans`, but also with the partitions that have nothing to read."""
+        self._is_read = False
+        """Whether an iteration has reached the end of the range."""
         self._times: range | None = None
         self._sample: list[pa.RecordBatch] = []
         self._reported: set[str] = set()
@@ -120,6 +124,8 @@ class TableBatches:
                 for at, default in ((since, "earliest"), (until, "latest"), ("latest", "latest"))
             ]
             spans = {tp: (first[tp], end) for tp in sorted(first) if first[tp] < (end := min(last[tp], stable[tp]))}
+            if waits:
+                self._bounds = {tp: (first[tp], min(last[tp], stable[tp])) for tp in first}
             if waits and not spans:
                 await require_read(cluster, min(stable), stable[min(stable)], deadline, COMMITTED)
             return spans
@@ -175,6 +181,7 @@ class TableBatches:
                     low = (await self._range(tp.topic, "earliest", "latest", [tp.partition])).get(tp, (end,))[0]
                     if low <= offset:
                         raise
+                    log.warning(f"offsets {offset} to {min(low, end) - 1} of {tp} were deleted before they were read")
                     offset, next_fetch = low, None
                     continue
                 hidden = AbortedBatches(fetched.aborted).covers if fetched.aborted else None
@@ -210,9 +217,9 @@ class TableBatches:
 
         With `keep`, return the tables if no type had to change and no record was refused.
         """
-        before = self.schema
+        changes = self._shape.changes
         kept = await self._scan(keep)
-        return await self._scan(keep) if self.schema != before and self._shape.has_inferred_decimals else kept
+        return await self._scan(keep) if self._shape.changes > changes and self._shape.has_inferred_decimals else kept
 
     async def _scan(self, keep: bool) -> list[pa.Table] | None:
         kept: list[pa.Table] | None = [] if keep else None
@@ -245,6 +252,7 @@ class TableBatches:
         except ClientError as error:
             self.failure = error
             raise
+        self._is_read = True
         self._warn_skipped()
 
     def _log_notices(self) -> None:

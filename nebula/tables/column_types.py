@@ -322,6 +322,17 @@ class DeclaredKinds:
         return found
 
 
+def kind_of(arrow_type: pa.DataType) -> Any:
+    """The inverse of `arrow_type_of`."""
+    if pa.types.is_map(arrow_type):
+        return arrow_type.key_type, kind_of(arrow_type.item_type)
+    if pa.types.is_list(arrow_type):
+        return [kind_of(arrow_type.value_type)]
+    if pa.types.is_struct(arrow_type):
+        return {each.name: kind_of(each.type) for each in arrow_type}
+    return next((each for each in FOUND.values() if each == arrow_type), arrow_type)  # kinds are compared by identity
+
+
 def arrow_type_of(kind: Any, max_decimal_digits: int) -> pa.DataType:
     """The Arrow type of a kind.
     A field that has only been null or empty is text, because Parquet has no objects without fields."""

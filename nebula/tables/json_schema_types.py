@@ -9,14 +9,14 @@ from typing import Any
 
 from nebula.schemas.json_schemas import JsonSchema, Located
 from nebula.tables.column_types import BOOLEAN, FLOAT64, INT64, MAX_DECLARED_TYPES, MAX_DEPTH, TEXT, wider_kind
-from nebula.tables.text_types import OTHER, FieldPath, Form, TextKind, TextTypes
+from nebula.tables.text_types import OTHER, FieldPath, TextForm, TextKind, TextTypes
 
 FORMATS = {
     None: TextKind(is_string=True),
-    "date-time": TextKind(Form.DATE, has_time=True, is_declared=True),
-    "date": TextKind(Form.DATE, is_declared=True),
-    "time": TextKind(Form.TIME_OF_DAY),  # one with a zone makes the column text
-    "decimal": TextKind(Form.NUMBER, is_declared=True),
+    "date-time": TextKind(TextForm.DATE, has_time=True, is_declared=True),
+    "date": TextKind(TextForm.DATE, is_declared=True),
+    "time": TextKind(TextForm.TIME_OF_DAY),  # one with a zone makes the column text
+    "decimal": TextKind(TextForm.NUMBER, is_declared=True),
 }
 """The kind of a string's text, by the string's format."""
 SCALARS = {"integer": INT64, "number": FLOAT64, "boolean": BOOLEAN}
@@ -59,5 +59,5 @@ class JsonSchemaKinds:
             else:
                 kinds.append(SCALARS.get(name))
         if any(each is TEXT for each in kinds) and any(each is INT64 or each is FLOAT64 for each in kinds):
-            self._texts.add(path, TextKind(Form.NUMBER, may_be_number=True))  # as pydantic validates a Decimal
+            self._texts.add(path, TextKind(TextForm.NUMBER, may_be_number=True))  # as pydantic validates a Decimal
         return reduce(wider_kind, kinds, None)

@@ -5,6 +5,7 @@ small, and those are read record by record, which finds wider types or identifie
 schema are always read record by record. `text_types` then converts the text that holds only numbers or times.
 """
 
+import json
 from collections import Counter
 from collections.abc import Callable, Container, Iterable, Mapping, Sequence
 from contextlib import suppress
@@ -40,6 +41,7 @@ from nebula.tables.column_types import (
     arrow_type_of,
     has_decimals,
     has_times,
+    kind_of,
     merge_kind,
     stated_types,
     wider_kind,
@@ -48,7 +50,7 @@ from nebula.tables.column_types import (
 )
 from nebula.tables.conversion import MAX_COLUMNS, as_cell_text, nanoseconds, row_converter
 from nebula.tables.json_reading import leaves, read_batch, read_object, read_value, with_rounded_fractions
-from nebula.tables.text_types import Form, TextTypes, text_kind
+from nebula.tables.text_types import OTHER, TextForm, TextKind, TextTypes, text_kind
 from nebula.tables.writing import NANOSECONDS
 
 Registered = Callable[[int | str | None, str, bool], ParsedSchema | None]
@@ -58,7 +60,7 @@ VALUES, INVALID_POLICIES = ("auto", "json", "schema", "text", "bytes"), ("error"
 OWN = ("_partition", "_offset", "_time", "_key", "_headers", "_value", "_error")
 FEW, SPLIT_PARTS = 128, 16
 """The maximum number of rows that Python reads one by one, and the number of parts into which more are split."""
-VALUES_ARE_TEXT = "_value is the stored text, and sorts as text; to compare numbers, cast it, as in _value::double"
+VALUES_ARE_TEXT = "_value is the stored text, and sorts as text; to compare numbers, cast it"
 UNREADABLE = (ValueError, TypeError, ArithmeticError, RecursionError, pa.ArrowException)
 
 
@@ -127,6 +129,10 @@ class Shape:
         Only their values tell whether they need nanoseconds."""
         self._far_times: set[str] = set()
         """The paths of the fields that had a time outside NANOSECOND_YEARS."""
+        self.changes = 0
+        """The number of times that `widened` has changed a type."""
+        self.has_values = False
+        """Whether `widened` has seen a record that is not a tombstone."""
         self.skipped = 0
         """The number of invalid records that were skipped."""
         self._build_schema()
@@ -165,12 +171,12 @@ class Shape:
             with suppress(*UNREADABLE):  # a file of Protobuf may have no message
                 self._declare(latest, b"\0")
         keys = (self._kind(key, "key", headers) for raw in batches for key, headers in _cells(raw, "key"))
-        if self._requested_format != "bytes":
+        if self._requested_format not in ("text", "bytes"):  # those return records as they are stored
             self._keys_have_schemas = next(keys, "") == "schema" and all(kind == "schema" for kind in keys)
         self._build_schema()
         if self._requested_format == "auto" and not self._has_fields and batches:
             texts = _as_text(pa.concat_arrays([raw["value"] for raw in batches]))
-            self._are_values_numbers = texts is not None and text_kind(texts).form is Form.NUMBER
+            self._are_values_numbers = texts is not None and text_kind(texts).form is TextForm.NUMBER
         for raw in batches:
             self.widened(raw)
         for raw in batches if self.has_inferred_decimals else ():
@@ -311,6 +317,31 @@ class Shape:
         self._max_decimal_digits = digits
         self._build_schema()
 
+    def saved_types(self) -> bytes:
+        """The types for `restore_types`, as an Arrow schema. A field that has had no value will stay text."""
+        texts = [(path, OTHER if kind.type == TEXT else kind) for path, kind in self._texts.kinds.items()]
+        facts = {
+            "has_fields": self._has_fields,
+            "texts": texts,
+            "typed_by_schema": sorted(self._typed_by_schema),
+            "binary": [part for part, kind in self._plain.items() if kind == BYTES],
+        }
+        return bytes(self._fields.with_metadata({"nebula": json.dumps(facts)}).serialize())
+
+    def restore_types(self, saved: bytes) -> None:
+        """Replace the inferred types with those of an earlier table. `widened` continues from them."""
+        fields = pa.ipc.read_schema(pa.py_buffer(saved))
+        facts = json.loads(fields.metadata[b"nebula"])
+        self._found = {each.name: None if each.name in self._stated else kind_of(each.type) for each in fields}
+        self._declared, self._texts = {}, TextTypes()
+        self._texts.kinds = {tuple(path): TextKind(TextForm(form), *rest) for path, (form, *rest) in facts["texts"]}
+        self._typed_by_schema = set(facts["typed_by_schema"])
+        is_binary = facts["binary"] + ["value"] * (self._requested_format == "bytes")
+        self._plain = {part: BYTES if part in is_binary else TEXT for part in self._plain}
+        if self._requested_format == "auto" and not self._stated and facts["has_fields"] != self._has_fields:
+            self._values = "json" if facts["has_fields"] else "text"
+        self._build_schema()
+
     def miscased(self) -> dict[str, str]:
         """The stated names that no record has, each with a field of the records that differs from it only by case."""
         fields = {name.lower(): name for name in self._found if name not in self._stated}
@@ -339,6 +370,7 @@ class Shape:
         record is not allowed.
         """
         before = self.schema, self._fields
+        self.has_values |= raw["value"].null_count < len(raw)
         pairs = raw["headers"].flatten()
         is_value_fixed = self._has_fields or self._requested_format != "auto"
         is_fixed = {"key": self._keys_have_schemas, "header": False, "value": is_value_fixed}
@@ -349,6 +381,7 @@ class Shape:
         invalid: dict[int, str] = {}
         parts = self._widen_fields(raw, invalid) if self._has_fields else []
         if (self.schema, self._fields) != before:
+            self.changes += 1
             if self.has_inferred_decimals:
                 self._widen_fields(raw, {})
             return None

@@ -21,7 +21,7 @@ FieldPath = tuple[str | None, ...]
 """The names that lead to a nested field. None stands for the items of a list."""
 
 
-class Form(StrEnum):
+class TextForm(StrEnum):
     """The form that all cells of a column have."""
 
     EMPTY = "empty"
@@ -35,9 +35,9 @@ class Form(StrEnum):
 ZONE = r"(Z|[+-][0-9]{2}(:?[0-9]{2})?)"
 PATTERNS = {
     # "007" and "+49" are codes that a number would change, and "12e34" may be a hash.
-    Form.NUMBER: r"-?(0|[1-9][0-9]*)(\.[0-9]+([eE][+-]?[0-9]{1,3})?|[eE][+-][0-9]{1,3})?",
-    Form.DATE: rf"[0-9]{{4}}-[0-9]{{2}}-[0-9]{{2}}([T ][0-9]{{2}}:[0-9]{{2}}(:[0-9]{{2}}(\.[0-9]{{1,9}})?)?{ZONE}?)?",
-    Form.TIME_OF_DAY: r"[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,6})?",
+    TextForm.NUMBER: r"-?(0|[1-9][0-9]*)(\.[0-9]+([eE][+-]?[0-9]{1,3})?|[eE][+-][0-9]{1,3})?",
+    TextForm.DATE: rf"[0-9]{{4}}-[0-9]{{2}}-[0-9]{{2}}([T ][0-9]{{2}}:[0-9]{{2}}(:[0-9]{{2}}(\.[0-9]{{1,9}})?)?{ZONE}?)?",
+    TextForm.TIME_OF_DAY: r"[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,6})?",
 }
 """These patterns are valid for both `re` and RE2."""
 DATE_LENGTH = len("2026-11-25")
@@ -48,7 +48,7 @@ NOT_A_STRING = r"^(true$|false$|\[|\{)"
 class TextKind(NamedTuple):
     """A summary of a column's cells. The summary of two columns has the greater value of each field but `form`."""
 
-    form: Form = Form.EMPTY
+    form: TextForm = TextForm.EMPTY
     whole_digits: int = 0
     scale: int = 0
     exceeds_int64: bool = False
@@ -67,8 +67,8 @@ class TextKind(NamedTuple):
     """The schema allows a number in place of that string."""
 
     def __or__(self, other: Self) -> TextKind:
-        forms = {self.form, other.form} - {Form.EMPTY} or {Form.EMPTY}
-        if len(forms) > 1 or Form.OTHER in forms:
+        forms = {self.form, other.form} - {TextForm.EMPTY} or {TextForm.EMPTY}
+        if len(forms) > 1 or TextForm.OTHER in forms:
             return OTHER
         return TextKind._make([forms.pop(), *map(max, self[1:], other[1:], strict=True)])
 
@@ -82,19 +82,19 @@ class TextKind(NamedTuple):
         if self.exceeds_types or (self.is_string and not (self.is_declared or self.scale or self.may_be_number)):
             return TEXT
         match self.form:
-            case Form.NUMBER:
+            case TextForm.NUMBER:
                 return pa.decimal128(MAX_DECIMAL_DIGITS, self.scale) if self.scale or self.exceeds_int64 else INT64
-            case Form.DATE if self.has_time:
+            case TextForm.DATE if self.has_time:
                 is_utc = self.has_zone or not self.lacks_zone
                 return pa.timestamp("ns" if self.has_nanoseconds else "us", "UTC" if is_utc else None)
-            case Form.DATE:
+            case TextForm.DATE:
                 return pa.date32()
-            case Form.TIME_OF_DAY:
+            case TextForm.TIME_OF_DAY:
                 return pa.time64("us")
         return TEXT
 
 
-OTHER = TextKind(Form.OTHER)
+OTHER = TextKind(TextForm.OTHER)
 
 
 def text_kind(column: pa.Array) -> TextKind:
@@ -106,10 +106,10 @@ def text_kind(column: pa.Array) -> TextKind:
     form = next((form for form, pattern in PATTERNS.items() if re.fullmatch(pattern, first)), None)
     if form is None or _has_form(cells, form).false_count:
         return OTHER
-    if form is Form.NUMBER:
+    if form is TextForm.NUMBER:
         return _number_kind(cells)
     try:  # the patterns allow February 30 and 25:00
-        if form is Form.DATE:
+        if form is TextForm.DATE:
             return _date_kind(cells)
         _parsed(cells, pa.time64("us"))
     except pa.ArrowInvalid:
@@ -117,7 +117,7 @@ def text_kind(column: pa.Array) -> TextKind:
     return TextKind(form)
 
 
-def _has_form(cells: pa.Array, form: Form) -> pa.Array:
+def _has_form(cells: pa.Array, form: TextForm) -> pa.Array:
     return pc.match_substring_regex(cells, f"^(?:{PATTERNS[form]})$")
 
 
@@ -130,7 +130,7 @@ def _number_kind(cells: pa.Array) -> TextKind:
     scale = max((pc.max(pc.subtract(lengths, points)).as_py() or 0) - 1, 0)
     for number in map(Decimal, cells.filter(has_exponent).to_pylist()):
         whole_digits, scale = max(whole_digits, number.adjusted() + 1), max(scale, -int(number.as_tuple().exponent))
-    kind = TextKind(Form.NUMBER, whole_digits, scale, exceeds_int64=True)
+    kind = TextKind(TextForm.NUMBER, whole_digits, scale, exceeds_int64=True)
     if not scale:
         with suppress(pa.ArrowInvalid):
             cells.cast(INT64)
@@ -142,7 +142,7 @@ def _date_kind(cells: pa.Array) -> TextKind:
     first, last = (int(each[:4]) for each in pc.min_max(cells).as_py().values())
     has_zone = _has_zone(cells)
     kind = TextKind(
-        Form.DATE if first else Form.OTHER,  # Python has no year 0
+        TextForm.DATE if first else TextForm.OTHER,  # Python has no year 0
         has_time=pc.max(pc.binary_length(cells)).as_py() > DATE_LENGTH,
         has_zone=has_zone.true_count > 0,
         lacks_zone=has_zone.false_count > 0,
@@ -258,7 +258,7 @@ class TextTypes:
 
     def notices(self) -> Iterator[str]:
         for path, kind in self.kinds.items():
-            if kind.type == TEXT and (kind.exceeds_types or kind.form is Form.NUMBER):
+            if kind.type == TEXT and (kind.exceeds_types or kind.form is TextForm.NUMBER):
                 cause = "no type holds all its digits" if kind.exceeds_types else "its schema declares a string"
                 yield (
                     f"the field {field_name(path)!r} sorts as text, because {cause}; "

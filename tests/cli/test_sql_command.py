@@ -11,6 +11,7 @@ from nebula.cli.commands import sql
 from nebula.cli.sql_topics import INFINITY, TopicStream
 from nebula.client import table_reading
 from nebula.errors.client import RecordSchemaMismatch
+from nebula.tables import batches
 from nebula.tables.writing import TableWriter
 from nebula.testing import Broker
 from tests.cli.fake_cluster import CommandCase, FakeClusterCase, in_turn, respond
@@ -119,11 +120,21 @@ class TopicTests(CommandCase):
             self.assertEqual(self.columns(0, f"sql '{query}'", "a"), [(expected,)])
         self.assertEqual(self.columns(0, "sql 'select max(n) a from sales' --type n=text", "a"), [("9",)])
 
+    def test_numbers_between_nulls_and_empty_text(self):
+        """If this failed, numbers that only a middle batch has would be invalid, or be compared as text."""
+        self.patch(table_reading, "SAMPLED", 1)
+        self.patch(batches, "PIECE", 1)
+        broker = self.enterContext(Broker())
+        self.address, client = broker.bootstrap, broker.client(compression="gzip")
+        for number in (None, 9.5, 100.25, "", None):
+            client.publish("sales", None, {"n": number, "padding": "x" * 1000}, partition=0)
+        self.assertEqual(self.columns(0, "sql 'select max(n) a from sales'", "a"), [("100.25",)])
+
     def test_names_and_times_that_duckdb_would_misread(self):
         """If this failed, a query would read another field, or a distant time would overflow."""
         last = INFINITY // 1000
         times = pa.array([last, last + 1, -last - 1], pa.timestamp("ms", "UTC"))
-        batches, notices = pa.table({"t": times, "a": [1] * 3, "A": [2] * 3}).to_reader(), []
-        table = pa.table(TopicStream(batches, notices.append))
+        reader, notices = pa.table({"t": times, "a": [1] * 3, "A": [2] * 3}).to_reader(), []
+        table = pa.table(TopicStream(reader, notices.append))
         self.assertEqual(table["t"].cast(pa.int64()).to_pylist(), [last * 1000, INFINITY, -INFINITY])
         self.assertEqual(({"a", "A"} & set(table.column_names), len(notices)), (set(), 2))

@@ -140,6 +140,9 @@ class SchemaTests(SynchronousTestCase):
         marked = {"type": "object", "properties": {"price": {"type": "string", "format": "decimal"}}}
         for definition in marked, Line.model_json_schema(mode="validation"):
             self.assertEqual(self.table(definition, b'{"price": "9"}')["price"].to_pylist(), [9])
+        parsed = schema("JSON", Line.model_json_schema(mode="serialization"))
+        shape = shape_of([b'\0\0\0\0\1{"price": "9"}'], registered=lambda *_arguments: parsed)
+        self.assertIn("its schema declares a string", *shape.notices())
 
     def test_a_string_of_avro_is_text(self):
         """If this failed, the values would overrule a schema that has types for numbers."""
@@ -207,7 +210,7 @@ class PropertyTests(SynchronousTestCase):
                 f"list(a order by {cell}) filter (a is not null)": sorted(present),
             }
             if isinstance(low, int | Decimal):
-                expected |= {f"sum({cell})": sum(present), f"max({cell} * -2)": min(present) * -2}
+                expected |= {f"sum({cell})": sum(present), f"max(1 - {cell})": 1 - min(present)}
             result = database.sql(f"select {', '.join(expected)} from t").to_arrow_reader().read_all()
             self.assertEqual([each[0].as_py() for each in result.columns], list(expected.values()), seed)
 
