@@ -19,9 +19,8 @@ ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\\": "\\", "0": "\0"}
 as_declared_option = click.option(
     "--as-declared/--no-as-declared",
     default=None,
-    help="Decode values to exactly the fields that their schema declares, as Nebula 0.2.0 did. "
-    "By default, Protobuf's Struct, Value "
-    "and Any become plain JSON, and a record in an Avro union of records gets the field -type.",
+    help="Decode values to exactly the fields that their schema declares. By default, Protobuf's Struct, Value and "
+    "Any become plain JSON, and a record in an Avro union of records gets the field -type.",
 )
 
 
