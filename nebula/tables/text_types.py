@@ -32,11 +32,11 @@ class TextForm(StrEnum):
     OTHER = "other"
 
 
-ZONE = r"(Z|[+-][0-9]{2}(:?[0-9]{2})?)"
+TIME_AND_ZONE = r"[T ][0-9]{2}:[0-9]{2}(:[0-9]{2}(\.[0-9]{1,9})?)?(Z|[+-][0-9]{2}(:?[0-9]{2})?)?"
 PATTERNS = {
     # "007" and "+49" are codes that a number would change, and "12e34" may be a hash.
     TextForm.NUMBER: r"-?(0|[1-9][0-9]*)(\.[0-9]+([eE][+-]?[0-9]{1,3})?|[eE][+-][0-9]{1,3})?",
-    TextForm.DATE: rf"[0-9]{{4}}-[0-9]{{2}}-[0-9]{{2}}([T ][0-9]{{2}}:[0-9]{{2}}(:[0-9]{{2}}(\.[0-9]{{1,9}})?)?{ZONE}?)?",
+    TextForm.DATE: rf"[0-9]{{4}}-[0-9]{{2}}-[0-9]{{2}}({TIME_AND_ZONE})?",
     TextForm.TIME_OF_DAY: r"[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]{1,6})?",
 }
 """These patterns are valid for both `re` and RE2."""
