@@ -58,7 +58,7 @@ SENTENCES = {
     "TYPE_MISMATCH": "The reader's type cannot read the writer's",
     "AMBIGUOUS_FIELD_ALIAS": "The reader's field matches several of the writer's by its name and aliases",
 }
-STRING_OR_COMMENT = re.compile(r'("(?:[^"\\]|\\.)*+")|//[^\n]*|/\*.*?\*/', re.S)
+STRING_OR_COMMENT = re.compile(r'("(?:[^"\\]|\\.)*+")|//[^\r\n]*|/\*.*?\*/', re.S)
 ABSENT: Any = object()
 """The default of a field or enum that has none."""
 

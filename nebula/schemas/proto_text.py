@@ -15,7 +15,7 @@ MAX_ENUM_NUMBER = (1 << 31) - 1
 MAX_NESTING = 100
 """Blocks and option values within each other."""
 TOKEN = re.compile(
-    r"""(?:\s|//[^\n]*|/\*.*?\*/)*+("(?:[^"\\]|\\.)*+"|'(?:[^'\\]|\\.)*+'|[\w.+-]+|/\*|\S|\Z)""", re.S | re.ASCII
+    r"""(?:\s|//[^\r\n]*|/\*.*?\*/)*+("(?:[^"\\]|\\.)*+"|'(?:[^'\\]|\\.)*+'|[\w.+-]+|/\*|\S|\Z)""", re.S | re.ASCII
 )
 ESCAPE = re.compile(rb"\\(?:([0-7]{1,3})|[xX]([0-9a-fA-F]{1,2})|u([0-9a-fA-F]{4})|U([0-9a-fA-F]{8})|(.))", re.S)
 ESCAPED = dict(zip("\a\b\f\n\r\t\v\\'\"", "abfnrtv\\'\"", strict=True))
@@ -159,7 +159,7 @@ class ProtoParser:
         self._fail(f"expected {wanted}, but found {repr(self._peek()[:50]) if self._peek() else 'the end of the text'}")
 
     def _fail(self, why: str) -> NoReturn:
-        before = self._text[: self._offsets[self._position]].split("\n")
+        before = re.split(r"\r\n?|\n", self._text[: self._offsets[self._position]])
         raise ValueError(f"line {len(before)}:{len(before[-1]) + 1}: {why}")
 
     def _word(self, wanted: str = "a name", pattern: str = r"[\w-]+") -> str:

@@ -11,7 +11,9 @@ from google.type import money_pb2
 from grpc_tools import protoc
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.schemas import SchemaText, parsed
 from nebula.schemas.proto_imports import CONFLUENT
+from nebula.schemas.proto_text import ProtoParser
 from nebula.schemas.values import decode_value
 from tests.schemas.test_kinds import EVERY_PROTO, message, proto, schema
 
@@ -85,6 +87,17 @@ class ProtoTextTests(SynchronousTestCase):
         real = [(INCLUDED / f"google/protobuf/{name}.proto").read_text() for name in ("struct", "type", "api")]
         for text in (*EVERY_PROTO, ODD_SPELLINGS, *real):
             self.assertEqual(str(descriptor_of(text)), str(self.compiled(text)))
+
+    def test_line_ends(self) -> None:
+        """If this failed, a comment in a file with CR line ends would hide the rest of the file,
+        or an error would name the wrong line."""
+        lines = ['syntax = "proto3";', "message A { int32 a = 1; } // first", "message B { int32 b = 1; }", ""]
+        avro = ['{"type": "enum", // first', '"name": "E", "symbols": ["A"]}']
+        for end in ("\r", "\r\n"):
+            for kind, text in (("PROTOBUF", lines), ("AVRO", avro)):
+                found, expected = (parsed(SchemaText(kind, each.join(text))).stored(False) for each in (end, "\n"))
+                self.assertEqual(found, expected)
+            self.assertRaisesRegex(ValueError, "line 4:9", ProtoParser(end.join(lines) + "message {").file)
 
     def test_stored_text_is_valid(self) -> None:
         """If this failed, a client that compiles the stored text would fail, or get another schema."""
