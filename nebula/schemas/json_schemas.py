@@ -24,6 +24,7 @@ from urllib.parse import unquote, urldefrag, urljoin
 import regex
 
 from nebula.records import json_text
+from nebula.records.branches import BRANCH_KEY, BranchName
 from nebula.schemas import jackson_json, read_json
 from nebula.schemas.comparison import Incompatibility, SchemaComparison
 
@@ -156,7 +157,17 @@ class JsonSchema:
         return str(self._root.keywords.get("title", ""))
 
     def decode(self, payload: bytes) -> Any:
-        return json_text.loads(payload.decode("utf-8-sig"))
+        value = json_text.loads(payload.decode("utf-8-sig"))
+        if self._event_types and isinstance(value, dict) and value.get(BRANCH_KEY) in self._event_types:
+            value[BRANCH_KEY] = BranchName(value[BRANCH_KEY]).among(self._event_types)
+        return value
+
+    @cached_property
+    def _event_types(self) -> list[str]:
+        """The titles of the members of a top-level union, by which a record can name its type."""
+        members = self.definition.get("anyOf") if isinstance(self.definition, dict) else None
+        titles = (each.get("title") for each in members if isinstance(each, dict)) if isinstance(members, list) else ()
+        return [each for each in titles if isinstance(each, str)]
 
 
 parse = JsonSchema

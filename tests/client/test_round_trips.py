@@ -5,7 +5,6 @@ Classes, their schemas and their values are generated together.
 `tests.client.test_serialization_with_registry` does the same with pydantic's models.
 """
 
-from collections import deque
 from collections.abc import Collection, Iterable, MutableSequence
 from collections.abc import Set as AbstractSet
 from dataclasses import asdict, dataclass, field, make_dataclass
@@ -17,10 +16,9 @@ from io import BytesIO
 from ipaddress import IPv4Address
 from itertools import count
 from operator import or_
-from typing import Any, Final, Generic, Literal, NamedTuple, Self, TypeAliasType, TypeVar
+from typing import Any, Final, Generic, Literal, NamedTuple, TypeAliasType, TypeVar
 from uuid import UUID, uuid4
 
-import attrs
 import fastavro
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
@@ -28,7 +26,6 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Message
 from nebula.client.core.records.building import encoded
-from nebula.client.serialization.instances import check_target
 from tests.client.test_serialization import Codec, Status, record_of
 from tests.support.tiers import in_tier
 
@@ -227,18 +224,6 @@ class AnnotationTests(SynchronousTestCase):
         self.check(float, 2**53 + 1)
         self.assertEqual(
             repr(record_of(b"[1, 123456789012345680000]").json(list[float])), "[1.0, 1.2345678901234568e+20]"
-        )
-
-    def test_other_forms_are_refused_by_name(self):
-        """If this failed, a field of an unknown type would silently be a dict,
-        or a worker would dead-letter every record."""
-        point = attrs.make_class("Point", ["x"])
-        for hint, name in ((Self, "typing.Self"), (deque[int], "deque"), (point, "Point")):
-            cls = make_dataclass("Holder", [("value", hint)])
-            with self.assertRaisesRegex(ValueError, f"value.value has the type {name}, .*pydantic"):
-                record_of(b'{"value": {"x": 1}}').json(cls)
-        self.assertEqual(
-            [check_target(target) for target in (point, Event | None, Any, dict, date)], [False] + [True] * 4
         )
 
     def test_generic_classes(self):

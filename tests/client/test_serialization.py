@@ -18,7 +18,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Message, NebulaClient, Serializer
 from nebula.client.core.records.building import encoded
-from nebula.client.serialization.instances import instance_of
+from nebula.client.serialization.instances import FROM_JSON, json_steps
 from nebula.client.serialization.serializers import decode
 from nebula.errors import InvalidArgument, InvalidRecord, RegistryUnavailable, SchemaRefused, UndecodableRecord
 from nebula.schemas import SchemaText, parsed
@@ -113,6 +113,10 @@ def event(name: str) -> Any:
 
 def record_of(value: bytes | None) -> Message:
     return Message("orders", 3, 9, 0, None, value, ())
+
+
+def instance_of(hint: Any, plain: Any) -> Any:
+    return json_steps(hint)[2](plain, "value", FROM_JSON)
 
 
 class Charge(TypedDict):

@@ -553,7 +553,7 @@ class RegistryTests(SchemaCases, TestCase):
             found = self.assertRaises(SchemaRefused, serializer, *arguments, **extra).registry_code
             self.assertTrue(str(found).startswith(str(code)), found)
         for extra in (
-            {"schema": Order},
+            {"schema": ORDER},
             {"schema": PROTO, "message": "Nothing"},
             {"schema": '"int"', "version": 1},
             {"kind": "xml"},

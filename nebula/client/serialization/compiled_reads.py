@@ -34,11 +34,11 @@ from nebula.wire.source import FunctionSource
 @lru_cache(maxsize=CACHED_CLASSES)
 def compile_read(cls: Any) -> Callable[..., Any]:
     """The method `read` of the readers of a dataclass."""
-    source, parameters = FunctionSource("self, plain, path, reading"), _named_parameters(cls)
+    source, parameters = FunctionSource("self, plain, path, reading"), named_parameters(cls)
     source.names |= {"cls": cls, "Mapping": Mapping, "MISSING": MISSING}
     variables = {each.name: source.fresh() for each in fields(cls) if each.init}
     with source.block("if type(plain) is not dict and not isinstance(plain, Mapping)"):
-        source.line("return self.read_scalar(plain, path)")
+        source.line("raise self.wrong_type(plain, path)")
     with source.block(f"if {BRANCH_KEY!r} in plain"):
         source.line("self.refuse_other_branch(plain, path)")
     readers = ", ".join(f"kept_{each}, read_{each}" for each in variables.values())
@@ -81,7 +81,7 @@ def _dict_display(variables: dict[str, str]) -> str:
     return f"{{{', '.join(f'{name!r}: {variable}' for name, variable in variables.items())}}}"
 
 
-def _named_parameters(cls: Any) -> dict[str, Parameter]:
+def named_parameters(cls: Any) -> dict[str, Parameter]:
     """The parameters of a class's `__init__`, without `self`.
     Empty if any code could tell a position from a keyword, or a default from an omitted argument."""
     if type(cls).__call__ is not type.__call__ or cls.__new__ is not object.__new__ or not isfunction(cls.__init__):

@@ -12,6 +12,7 @@ from nebula.client.checked_calls import SchemaKind, call
 from nebula.client.core.records.building import Message
 from nebula.client.core.settings import AtLeastOne
 from nebula.client.core.values import invalid_argument
+from nebula.client.serialization.instances import check_target
 from nebula.client.serialization.serializers import (
     SchemaRegistrar,
     Serializer,
@@ -46,6 +47,11 @@ class SchemaMethods:
             settings = replace(settings, registry_url=self._find_registry())
         return RegistryClient(settings)
 
+    def _check_into(self, into: Any) -> None:
+        """:raises InvalidArgument: this client could not read values as that type.
+        Without a registry, no record names its class."""
+        check_target(into, has_names=bool(self._host.core.settings.registry_url or self._find_registry))
+
     def _registry_deadline(self, timeout: float | None) -> float:
         return time.monotonic() + (self._host.core.settings.timeout if timeout is None else timeout)
 
@@ -71,8 +77,10 @@ class SchemaMethods:
             client.publish("orders", "k1", encode(order))
 
         :param schema: the text of an Avro, JSON or Protobuf schema, its JSON as a dict, a generated Protobuf class,
-            or a pydantic model, which stands for its JSON Schema. None: a schema that the subject has already.
+            a dataclass, a pydantic model, or a union of classes such as ``Placed | Cancelled``.
+            None: a schema that the subject has already.
         :param kind: "avro", "json" or "protobuf", if the text does not show it.
+            Dataclasses and models stand for their JSON Schema, or with "avro" for their Avro schema.
         :param references: the schemas that it refers to, each a dict with `name`, `subject` and `version`.
         :param message: the Protobuf message to write; by default the first in the schema.
         :param version: without `schema`, the version to use; by default the latest at the time of this call.
@@ -115,6 +123,7 @@ class SchemaMethods:
             Its aliases and defaults apply to older records.
         :raises nebula.errors.UndecodableRecord: its schema is unknown, or it does not fit the schema or `into`.
             This is a ValueError.
+        :raises nebula.errors.InvalidArgument: `into` is not a supported type.
         :raises nebula.errors.RegistryUnavailable: the registry did not respond in time.
         """
         from nebula.schemas.values import parse_framing

@@ -1,4 +1,4 @@
-"""Lets the JSON Schema of a pydantic model gain optional and computed fields.
+"""Lets the JSON Schema of a class gain optional and computed fields, and become a member of a union.
 
 Such a schema is open: its records may have any value under any other name. A registry therefore refuses a later version
 that gives one of those names a type, but accepts one that only lists the name. The type is kept in a comment, so that
@@ -34,6 +34,9 @@ def _with_changed_models(
     if not isinstance(earlier, dict):
         return schema
     result = change(schema, earlier)
+    if "anyOf" in schema:
+        members = event_types(earlier)
+        result["anyOf"] = [change(each, members.get(each.get("title"))) for each in schema["anyOf"]]
     if "$defs" in schema:
         models, names = earlier.get("$defs", {}), _earlier_names(schema, earlier)
         result["$defs"] = {
@@ -42,11 +45,26 @@ def _with_changed_models(
     return result
 
 
+def event_types(schema: dict[str, Any]) -> dict[str, Any]:
+    """The definitions of a union's members by their titles, or else that of the only class."""
+    members = schema.get("anyOf") or schema.get("oneOf") or [schema]
+    found = (inlined(each, schema.get("$defs", {})) for each in members if isinstance(each, dict))
+    return {each["title"]: each for each in found if "title" in each}
+
+
+def inlined(schema: dict[str, Any], definitions: dict[str, Any]) -> dict[str, Any]:
+    """The definition that a schema refers to, or else the schema."""
+    found = definitions.get(str(schema.get("$ref")).removeprefix(DEFINITIONS))
+    return found if isinstance(found, dict) else schema
+
+
 def with_types(schema: Any) -> Any:
     """A registered schema with the types that `with_untyped_additions` has moved into comments."""
     if not isinstance(schema, dict):
         return schema
     result = dict(schema)
+    if isinstance(schema.get("anyOf"), list):
+        result["anyOf"] = [with_types(each) for each in schema["anyOf"]]
     for keyword, restore in (("$defs", with_types), ("properties", _commented_type)):
         if isinstance(schema.get(keyword), dict):
             result[keyword] = {name: restore(each) for name, each in schema[keyword].items()}
@@ -92,7 +110,9 @@ def _earlier_names(schema: dict[str, Any], earlier: dict[str, Any]) -> dict[str,
     """For each nested model, the name of the one that `earlier` has in its place.
     They differ if a class was renamed."""
     names: dict[str, str] = {}
-    pending = [(schema, earlier)]
+    members = event_types(earlier)
+    pending = [(each, members.get(name)) for name, each in event_types(schema).items() if "anyOf" in schema]
+    pending = pending or [(schema, earlier)]
     while pending:
         for new, old in _paired_references(*pending.pop()):
             if new not in names:

@@ -9,8 +9,15 @@ from typing import TYPE_CHECKING, Any, overload
 
 from nebula.client.core.records.building import Message
 from nebula.client.core.values import invalid_argument
+from nebula.client.serialization.class_schemas import avro_schema, json_schema, members_of, union_writer
+from nebula.client.serialization.forms import Form, Kind
 from nebula.client.serialization.instances import FROM_BINARY, FROM_JSON, classes_of, json_steps
-from nebula.client.serialization.model_schemas import with_optional_computed, with_types, with_untyped_additions
+from nebula.client.serialization.model_schemas import (
+    event_types,
+    with_optional_computed,
+    with_types,
+    with_untyped_additions,
+)
 from nebula.client.serialization.models import computed_names
 from nebula.errors.client import InvalidRecord, SchemaRefused, UndecodableRecord
 from nebula.records.branches import BRANCH_KEY, BranchName
@@ -107,25 +114,38 @@ class SchemaRegistrar:
         self, subject: str, schema: Any, kind: str | None, references: Any, message: str | None
     ) -> Serializer:
         """A serializer for `schema`. The arguments are those of `NebulaClient.serializer`."""
-        if isinstance(schema, type) and hasattr(schema, "DESCRIPTOR"):
-            body = self._generated_schema(schema.DESCRIPTOR.file)
-            message = message or schema.DESCRIPTOR.full_name
-        elif isinstance(schema, type) and hasattr(schema, "model_json_schema") and kind in (None, "json"):
-            return self._model_serializer(subject, schema, _checked_references(references), message)
-        else:
+        members = [] if isinstance(schema, str | dict | list) else members_of(schema, kind)
+        if not members:
             body = {**_schema_body(schema, kind), "references": _checked_references(references)}
+        elif members[0].kind is Kind.MESSAGE:
+            body = self._generated_schema(members[0].cls.DESCRIPTOR.file)
+            message = message or members[0].cls.DESCRIPTOR.full_name
+        elif kind == "avro":
+            body = {**_schema_body(avro_schema(members), kind), "references": _checked_references(references)}
+        else:
+            return self._json_serializer(subject, members, _checked_references(references), message)
         # The writer comes first, so that nothing unusable is registered.
         write = writer_of(self._registry, body, message, self._deadline)
+        if members[1:] and kind == "avro":
+            write = union_writer({each.cls: write for each in members}, adds_name=False)
         return Serializer(subject, self._id_of(subject, body), write)
 
-    def _model_serializer(
-        self, subject: str, model: Any, references: list[Reference], message: str | None
+    def _json_serializer(
+        self, subject: str, members: list[Form], references: list[Reference], message: str | None
     ) -> Serializer:
-        """A serializer for a pydantic model's JSON Schema.
+        """A serializer for the JSON Schema of one class or several.
         If the subject refuses that, new optional fields are registered untyped."""
-        schema = model.model_json_schema(mode="serialization")
+
+        def writer(schema: dict[str, Any]) -> Callable[[Any], bytes]:
+            return writer_of(self._registry, body | _schema_body(schema, "json"), message, self._deadline)
+
+        schema = json_schema(members)
         body = {**_schema_body(schema, "json"), "references": references}
-        write = writer_of(self._registry, body, message, self._deadline)
+        if members[1:]:  # each value is checked against its own class, so that an error names the field
+            writers = [writer(each | {"$defs": schema.get("$defs", {})}) for each in schema["anyOf"]]
+            write = union_writer(dict(zip((each.cls for each in members), writers, strict=True)), adds_name=True)
+        else:
+            write = writer(schema)
         try:
             return Serializer(subject, self._id_of(subject, body), write)
         except SchemaRefused as refusal:
@@ -139,7 +159,8 @@ class SchemaRegistrar:
             if latest is None or latest.kind != "JSON":
                 raise
         earlier = json.loads(latest.text)
-        schema = with_optional_computed(schema, earlier, computed_names(model))
+        models = [form.cls for each in members for form in each.walk() if form.kind is Kind.PYDANTIC]
+        schema = with_optional_computed(schema, earlier, {BRANCH_KEY}.union(*map(computed_names, models)))
         body |= _schema_body(schema, "json")
         untyped = body | _schema_body(with_untyped_additions(schema, earlier), "json")
         try:
@@ -147,7 +168,7 @@ class SchemaRegistrar:
         except SchemaRefused:
             if not self._register:
                 raise
-        _check_change(subject, model, self._registry.text_of(body, self._deadline), latest)
+        _check_change(subject, members, self._registry.text_of(body, self._deadline), latest)
         return Serializer(subject, self._id_of(subject, untyped), write)
 
     def _id_of(self, subject: str, body: Mapping[str, Any]) -> int:
@@ -172,34 +193,35 @@ class SchemaRegistrar:
         }
 
 
-def _check_change(subject: str, model: type, text: SchemaText, latest: SchemaText) -> None:
-    """Compare a model with the latest version, including the types that the registry does not see.
+def _check_change(subject: str, members: list[Form], text: SchemaText, latest: SchemaText) -> None:
+    """Compare classes with the latest version, including the types that the registry does not see.
 
-    :raises SchemaRefused: the model cannot read the records of that version.
+    :raises SchemaRefused: the classes cannot read the records of that version.
     """
     from nebula.client.serialization.registry import parse
 
     reader: Any = parse(text)
-    writer = parse(latest._replace(text=json.dumps(with_types(json.loads(latest.text)))))
+    earlier = json.loads(latest.text)
+    writer = parse(latest._replace(text=json.dumps(with_types(earlier))))
     if found := reader.cannot_read(writer, lenient=True):
         reasons = "; ".join(f"{kind}: {sentence}" for kind, sentence in found)
+        names = [each.cls.__name__ for each in members]
+        advice = "Give each new field a default, and keep the types of the others."
+        if absent := [
+            name for name in (event_types(earlier) if isinstance(earlier, dict) else ()) if name not in names
+        ]:
+            union = " | ".join([*absent, *names])
+            advice = f"To add an event type, pass all of them: {union}. To change one: {advice[0].lower()}{advice[1:]}"
         raise SchemaRefused(
-            f"{model.__name__} is incompatible with the latest version of {subject!r}. "
-            f"Give each new field a default, and keep the types of the others. {reasons}",
+            f"{' | '.join(names)} is incompatible with the latest version of {subject!r}. {advice} {reasons}",
             registry_code=INCOMPATIBLE,
         )
 
 
 def _schema_body(schema: Any, kind: str | None) -> dict[str, Any]:
     """The type and text of a schema that is given as text or as parsed JSON."""
-    if isinstance(schema, dict | list):
-        schema = json.dumps(schema)
     if not isinstance(schema, str):
-        raise invalid_argument(
-            "schema",
-            schema,
-            "its text, its JSON as a dict, a generated Protobuf class or, for JSON Schema, a pydantic model",
-        )
+        schema = json.dumps(schema)
     return {"schemaType": (kind or _kind_of(schema)).upper(), "schema": schema}
 
 
