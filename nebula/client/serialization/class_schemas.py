@@ -16,7 +16,7 @@ from typing import Any
 from uuid import UUID
 
 from nebula.client.core.values import invalid_argument
-from nebula.client.serialization.forms import RECORDS, Form, Kind, form_of, unsupported
+from nebula.client.serialization.forms import RECORDS, Kind, ValueForm, form_of, unsupported
 from nebula.client.serialization.instances import check_target
 from nebula.client.serialization.model_schemas import DEFINITIONS, inlined
 from nebula.client.serialization.models import json_bytes, json_default
@@ -36,7 +36,7 @@ EMPTY_CONTAINERS = list, tuple, set, frozenset, dict
 """The factories of defaults that are the same in each call."""
 
 
-def members_of(hint: Any, kind: str | None) -> list[Form]:
+def members_of(hint: Any, kind: str | None) -> list[ValueForm]:
     """The classes that the argument `schema` of `serializer` stands for, sorted by name.
 
     :raises InvalidArgument: they cannot be the types of one subject, in a schema of this kind.
@@ -65,7 +65,7 @@ def members_of(hint: Any, kind: str | None) -> list[Form]:
     return sorted(members, key=lambda each: each.cls.__name__)
 
 
-def _is_root_model(form: Form) -> bool:
+def _is_root_model(form: ValueForm) -> bool:
     return any(each.__name__ == "RootModel" for each in form.cls.__mro__)
 
 
@@ -86,7 +86,7 @@ def union_writer(writers: Mapping[type, Callable[[Any], bytes]], adds_name: bool
     return write
 
 
-def _defaults(form: Form) -> dict[str, Any]:
+def _defaults(form: ValueForm) -> dict[str, Any]:
     """The default of each field that has one, by the name under which it is written. MISSING if it varies."""
     if form.kind is Kind.TYPED_DICT:
         return dict.fromkeys(form.fields.keys() - form.required, MISSING)
@@ -105,7 +105,7 @@ def _defaults(form: Form) -> dict[str, Any]:
     return {name: factory() if factory in EMPTY_CONTAINERS else value for name, (value, factory) in found.items()}
 
 
-def _check_name(named: dict[str, Form], form: Form) -> bool:
+def _check_name(named: dict[str, ValueForm], form: ValueForm) -> bool:
     """Add a form under its class's name, and return whether it is new. :raises InvalidArgument: the name is taken."""
     known = named.get(form.cls.__name__)
     if known is not None and known.hint != form.hint:
@@ -117,7 +117,7 @@ def _check_name(named: dict[str, Form], form: Form) -> bool:
 # JSON Schema.
 
 
-def json_schema(members: list[Form]) -> dict[str, Any]:
+def json_schema(members: list[ValueForm]) -> dict[str, Any]:
     """:raises InvalidArgument: a part of the classes has no form in JSON."""
     if not members[1:] and hasattr(members[0].cls, "model_json_schema"):
         return members[0].cls.model_json_schema(mode="serialization")  # type: ignore[no-any-return]
@@ -129,7 +129,7 @@ def json_schema(members: list[Form]) -> dict[str, Any]:
     return schema | ({"$defs": builder.definitions} if builder.definitions else {})
 
 
-def _with_name(member: Form, schema: dict[str, Any]) -> dict[str, Any]:
+def _with_name(member: ValueForm, schema: dict[str, Any]) -> dict[str, Any]:
     """It is `readOnly` like a computed field, so that it stays optional for a class that was a subject's only one."""
     name = member.cls.__name__
     return schema | {
@@ -144,10 +144,10 @@ class JsonSchemaBuilder:
 
     def __init__(self) -> None:
         self.definitions: dict[str, Any] = {}
-        self._named: dict[str, Form] = {}
-        self._within: list[Form] = []
+        self._named: dict[str, ValueForm] = {}
+        self._within: list[ValueForm] = []
 
-    def record(self, form: Form) -> dict[str, Any]:
+    def record(self, form: ValueForm) -> dict[str, Any]:
         if hasattr(form.cls, "model_json_schema"):
             schema = form.cls.model_json_schema(mode="serialization")
             definitions = schema.pop("$defs", {})
@@ -162,11 +162,11 @@ class JsonSchemaBuilder:
             "required": [name for name in form.fields if name not in defaults],
         }
 
-    def _define(self, form: Form, name: str, schema: Any) -> None:
+    def _define(self, form: ValueForm, name: str, schema: Any) -> None:
         if self.definitions.setdefault(name, schema) != schema:
             raise unsupported(form.hint, form.path, f"and a schema has only one type named {name}: rename one")
 
-    def _type(self, form: Form) -> Any:
+    def _type(self, form: ValueForm) -> Any:
         match form.kind:
             case Kind.SCALAR if form.cls is bytes:
                 raise unsupported(form.hint, form.path, "which JSON does not have: use kind='avro'")
@@ -200,7 +200,7 @@ class JsonSchemaBuilder:
 # Avro.
 
 
-def avro_schema(members: list[Form]) -> Any:
+def avro_schema(members: list[ValueForm]) -> Any:
     """:raises InvalidArgument: a part of the classes has no form in Avro."""
     builder = AvroSchemaBuilder()
     found = [builder.type(each) for each in members]
@@ -211,11 +211,11 @@ class AvroSchemaBuilder:
     """Derives the parts of one schema, in which each named type is defined where it first occurs."""
 
     def __init__(self) -> None:
-        self._named: dict[str, Form] = {}
-        self._within: list[Form] = []
+        self._named: dict[str, ValueForm] = {}
+        self._within: list[ValueForm] = []
         """The unions around the present type, up to the nearest record."""
 
-    def type(self, form: Form, path: str = "value") -> Any:
+    def type(self, form: ValueForm, path: str = "value") -> Any:
         match form.kind:
             case Kind.SCALAR:
                 return AVRO_TYPES.get(form.cls, "string")
@@ -236,7 +236,7 @@ class AvroSchemaBuilder:
         name = "a type" if form.kind is Kind.OPAQUE else f"the type {form},"
         raise InvalidArgument(f"{path} has {name} from which no Avro type follows: use kind='json', or pass a schema")
 
-    def _union(self, form: Form, path: str) -> Any:
+    def _union(self, form: ValueForm, path: str) -> Any:
         self._within.append(form)
         found = [self.type(each, path) for each in sorted(form.alternatives, key=lambda each: each.cls is not NoneType)]
         self._within.pop()
@@ -245,7 +245,7 @@ class AvroSchemaBuilder:
             raise unsupported(form.hint, path, "two of whose members have the same type in Avro: use kind='json'")
         return found if found[1:] else found[0]
 
-    def _record(self, form: Form) -> dict[str, Any]:
+    def _record(self, form: ValueForm) -> dict[str, Any]:
         outer, self._within = self._within, []
         defaults, members = _defaults(form), []
         for name in (each for each in form.fields if each in form.required):

@@ -76,14 +76,14 @@ RECORDS = Kind.DATACLASS, Kind.TYPED_DICT, Kind.PYDANTIC
 """The kinds that have a name and fields."""
 
 
-class Form:
+class ValueForm:
     """A resolved type. Forms can contain themselves, and are compared by identity."""
 
     def __init__(self, kind: Kind, hint: Any, path: str = "", cls: Any = None) -> None:
         self.kind, self.hint, self.cls = kind, hint, cls
         self.path = path
         """The first place where the type occurs, such as `Order.lines`."""
-        self.parts: list[Form] = []
+        self.parts: list[ValueForm] = []
         self.choices: tuple[Any, ...] = ()
         self.required: set[str] = set()
         """The fields that each published value has."""
@@ -92,11 +92,11 @@ class Form:
         return type_name(self.hint)
 
     @cached_property
-    def fields(self) -> dict[str, Form]:
+    def fields(self) -> dict[str, ValueForm]:
         return {}
 
     @cached_property
-    def alternatives(self) -> list[Form]:
+    def alternatives(self) -> list[ValueForm]:
         """The forms that this one allows, without unions."""
         found = [self]
         for each in found:  # grows during the loop
@@ -112,7 +112,7 @@ class Form:
                 found.append((json.loads(json_bytes(each)), each))
         return found
 
-    def walk(self) -> list[Form]:
+    def walk(self) -> list[ValueForm]:
         """This form and all within it, except those that pydantic reads."""
         found, seen = [self], {self}
         for each in found:  # grows during the loop
@@ -122,7 +122,7 @@ class Form:
         return found
 
 
-class PydanticForm(Form):
+class PydanticForm(ValueForm):
     """A type that pydantic reads. Its fields serve only to choose a member of a union, and to derive a schema."""
 
     def __init__(self, hint: Any, path: str = "") -> None:
@@ -137,19 +137,19 @@ class PydanticForm(Form):
             self.required = {each.name for each in fields(self.cls)}
 
     @cached_property
-    def as_dataclass(self) -> Form | None:
+    def as_dataclass(self) -> ValueForm | None:
         """The form of a dataclass of pydantic's, if the client can map all its fields."""
         with suppress(InvalidArgument):
             if is_dataclass(self.cls) and not hasattr(self.cls, "model_validate"):
-                return Resolver().record(Form(Kind.DATACLASS, self.hint, self.path, self.cls))
+                return FormResolver().record(ValueForm(Kind.DATACLASS, self.hint, self.path, self.cls))
         return None
 
     @cached_property
-    def fields(self) -> dict[str, Form]:
+    def fields(self) -> dict[str, ValueForm]:
         """The form of each field, by all names under which it is read or written."""
         if not self._declared:
             return self.as_dataclass.fields if self.as_dataclass else dict.fromkeys(sorted(self.required), OPAQUE)
-        found: dict[str, Form] = {}
+        found: dict[str, ValueForm] = {}
         for name, field in self._declared.items():
             form = OPAQUE
             with suppress(InvalidArgument):
@@ -159,7 +159,7 @@ class PydanticForm(Form):
         return found
 
 
-ANY, OPAQUE = Form(Kind.ANY, Any), Form(Kind.OPAQUE, Any)
+ANY, OPAQUE = ValueForm(Kind.ANY, Any), ValueForm(Kind.OPAQUE, Any)
 
 
 def cached_by_hint[T](function: Callable[[Any], T]) -> Callable[[Any], T]:
@@ -177,10 +177,10 @@ def cached_by_hint[T](function: Callable[[Any], T]) -> Callable[[Any], T]:
 
 
 @cached_by_hint
-def form_of(hint: Any) -> Form:
+def form_of(hint: Any) -> ValueForm:
     """:raises InvalidArgument: a part of the type is not supported. The message names its field."""
     with _evaluating("value"):
-        return Resolver().form(Scope().evaluated(hint), "value")
+        return FormResolver().form(Scope().evaluated(hint), "value")
 
 
 def type_name(hint: Any) -> str:
@@ -215,14 +215,14 @@ def _evaluating(path: str) -> Iterator[None]:
         ) from None
 
 
-class Resolver:
+class FormResolver:
     """Resolves one annotation, and each class and alias within it once."""
 
     def __init__(self) -> None:
-        self._known: dict[Any, list[Form]] = {}
+        self._known: dict[Any, list[ValueForm]] = {}
         """The forms of each class and alias. A list, because type arguments may not be hashable."""
 
-    def form(self, hint: Any, path: str) -> Form:
+    def form(self, hint: Any, path: str) -> ValueForm:
         """:param hint: the result of `Scope.evaluated`."""
         hint = NoneType if hint is None else str if hint is LiteralString else hint
         origin = get_origin(hint) or hint
@@ -234,12 +234,12 @@ class Resolver:
             raise unsupported(hint, path, "which the client does not map: use a pydantic model or TypeAdapter")
         known = self._known.setdefault(origin, [])
         if (form := next((each for each in known if each.hint == hint), None)) is None:
-            form = PydanticForm(hint, path) if kind is Kind.PYDANTIC else Form(kind, hint, path, origin)
+            form = PydanticForm(hint, path) if kind is Kind.PYDANTIC else ValueForm(kind, hint, path, origin)
             known.append(form)
             self._complete(form)
         return form
 
-    def _complete(self, form: Form) -> None:
+    def _complete(self, form: ValueForm) -> None:
         """Resolve the parts of a form, which can refer to it."""
         origin, arguments = form.cls, get_args(form.hint)
         parts: tuple[Any, ...] = ()
@@ -265,7 +265,7 @@ class Resolver:
                 reader_of(form.hint)
         form.parts += [self.form(each, form.path) for each in parts]
 
-    def record(self, form: Form) -> Form:
+    def record(self, form: ValueForm) -> ValueForm:
         """Resolve the fields of a dataclass or a typed dict."""
         cls = form.cls
         with _evaluating(form.path):
@@ -284,7 +284,7 @@ class Resolver:
                 raise unsupported(form.hint, form.path, reason)
         return form
 
-    def _field(self, form: Form, name: str, declared: dict[str, tuple[Any, Scope]]) -> Form:
+    def _field(self, form: ValueForm, name: str, declared: dict[str, tuple[Any, Scope]]) -> ValueForm:
         if name not in declared:  # of `collections.namedtuple`
             return ANY
         hint, scope = declared[name]

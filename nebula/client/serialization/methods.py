@@ -47,10 +47,13 @@ class SchemaMethods:
             settings = replace(settings, registry_url=self._find_registry())
         return RegistryClient(settings)
 
-    def _check_into(self, into: Any) -> None:
-        """:raises InvalidArgument: this client could not read values as that type.
-        Without a registry, no record names its class."""
+    def _checked_into(self, into: Any) -> Any:
+        """Return a consumer's `into`. Without a registry, no record names its class.
+
+        :raises InvalidArgument: this client could not read values as that type.
+        """
         check_target(into, has_names=bool(self._host.core.settings.registry_url or self._find_registry))
+        return into
 
     def _registry_deadline(self, timeout: float | None) -> float:
         return time.monotonic() + (self._host.core.settings.timeout if timeout is None else timeout)

@@ -18,7 +18,7 @@ from pathlib import PurePath
 from typing import Any, NamedTuple
 from uuid import UUID
 
-from nebula.client.serialization.forms import RECORDS, Form, Kind, form_of, unsupported
+from nebula.client.serialization.forms import RECORDS, Kind, ValueForm, form_of, unsupported
 from nebula.client.serialization.text_forms import as_text, parser_of
 from nebula.records.branches import BRANCH_KEY
 from nebula.records.json_text import JsonNumber
@@ -51,7 +51,7 @@ class Misfit(NamedTuple):
 EXACT, WRONG, CONVERTED = Misfit(), Misfit(wrong=1), Misfit(converted=1)
 
 
-def misfit(form: Form, plain: Any) -> Misfit:
+def misfit(form: ValueForm, plain: Any) -> Misfit:
     """How well a decoded value fits a type, with all that it contains."""
     kind = form.kind
     if kind is Kind.UNION:
@@ -71,13 +71,13 @@ def misfit(form: Form, plain: Any) -> Misfit:
     return EXACT if kind in (Kind.ANY, Kind.OPAQUE, Kind.PYDANTIC) else WRONG
 
 
-def differing_names(form: Form, plain: Mapping[str, Any]) -> tuple[int, int]:
+def differing_names(form: ValueForm, plain: Mapping[str, Any]) -> tuple[int, int]:
     """How many members of a record a class lacks, and how many of its fields the record lacks."""
     known = len(plain.keys() & form.fields.keys())
     return len(plain) - known - (BRANCH_KEY in plain), max(0, len(form.required) - known)
 
 
-def published_value(form: Form, plain: Any) -> Any:
+def published_value(form: ValueForm, plain: Any) -> Any:
     """The value of a scalar or a choice that is published as exactly this JSON. MISSING if there is none."""
     cls = float if type(plain) is JsonNumber else type(plain)
     for written, choice in form.written_choices:
@@ -93,7 +93,7 @@ def published_value(form: Form, plain: Any) -> Any:
     return plain if cls is form.cls else MISSING
 
 
-def key_types(form: Form) -> set[bool]:
+def key_types(form: ValueForm) -> set[bool]:
     """For the keys of a mapping: True if some are text, and False if some are numbers, booleans or None."""
     found = set()
     for each in form.alternatives:
@@ -104,7 +104,7 @@ def key_types(form: Form) -> set[bool]:
     return found
 
 
-def _key_misfit(form: Form, key: Any) -> Misfit:
+def _key_misfit(form: ValueForm, key: Any) -> Misfit:
     if (found := misfit(form, key)) != EXACT and isinstance(key, str):
         with suppress(ValueError):
             return min(found, misfit(form, json.loads(key)))
@@ -116,19 +116,19 @@ def _total(misfits: Iterable[Misfit]) -> Misfit:
     return Misfit(*map(sum, zip(*inexact, strict=True))) if inexact[1:] else (*inexact, EXACT)[0]
 
 
-def _positions(form: Form, count: int) -> list[Form]:
+def _positions(form: ValueForm, count: int) -> list[ValueForm]:
     return form.parts if form.kind is Kind.ROW else form.parts * count
 
 
-def _is_text(form: Form) -> bool:
+def _is_text(form: ValueForm) -> bool:
     return form.kind is Kind.SCALAR and (form.cls is str or parser_of(form.cls) is not None)
 
 
-def _is_flag(form: Form) -> bool:
+def _is_flag(form: ValueForm) -> bool:
     return form.cls is not None and issubclass(form.cls, Flag)
 
 
-def check_readable(root: Form, has_names: bool = True) -> None:
+def check_readable(root: ValueForm, has_names: bool = True) -> None:
     """:raises InvalidArgument: the type allows a value that would be read as another one, or not at all.
 
     :param has_names: records may name their classes, as those with a schema do.
@@ -142,7 +142,7 @@ def check_readable(root: Form, has_names: bool = True) -> None:
             raise unsupported(form.hint, form.path, reason)
 
 
-def _union_fault(form: Form, has_names: bool) -> str:
+def _union_fault(form: ValueForm, has_names: bool) -> str:
     for first, second in combinations(form.alternatives, 2):
         if are_confusable(first, second, has_names):
             advice = "use one of them"
@@ -152,7 +152,7 @@ def _union_fault(form: Form, has_names: bool) -> str:
     return "" if form.alternatives else "which has no values"
 
 
-def _part_fault(form: Form) -> str:
+def _part_fault(form: ValueForm) -> str:
     if any(published_value(form, written) != choice for written, choice in form.written_choices):
         return "two of whose values are published as the same JSON: remove one"
     if form.kind is Kind.ITEMS and form.cls in (set, frozenset):
@@ -169,7 +169,7 @@ def _part_fault(form: Form) -> str:
     return ""
 
 
-def are_confusable(first: Form, second: Form, has_names: bool) -> bool:
+def are_confusable(first: ValueForm, second: ValueForm, has_names: bool) -> bool:
     """Whether two types have different values that are published as the same JSON."""
     return Overlaps(has_names).exists(first, second, differing=True)
 
@@ -179,10 +179,10 @@ class Overlaps:
 
     def __init__(self, has_names: bool) -> None:
         self._has_names = has_names
-        self._comparing: set[tuple[Form, Form, bool]] = set()
+        self._comparing: set[tuple[ValueForm, ValueForm, bool]] = set()
         """Values are finite, so a pair of types that leads back to itself adds nothing."""
 
-    def exists(self, first: Form, second: Form, differing: bool = False) -> bool:
+    def exists(self, first: ValueForm, second: ValueForm, differing: bool = False) -> bool:
         """:param differing: the two types must also read that JSON as different values."""
         if first is second and first.kind is not Kind.OPAQUE:
             return not differing
@@ -202,7 +202,7 @@ class Overlaps:
         finally:
             self._comparing.remove(pair)
 
-    def _between(self, first: Form, second: Form, differing: bool) -> bool:
+    def _between(self, first: ValueForm, second: ValueForm, differing: bool) -> bool:
         if first is second and first.kind is not Kind.OPAQUE:
             return not differing
         if Kind.CHOICE in (first.kind, second.kind):
@@ -215,14 +215,14 @@ class Overlaps:
             return self._objects(first, second, differing)
         return False
 
-    def _arrays(self, first: Form, second: Form, differing: bool) -> bool:
+    def _arrays(self, first: ValueForm, second: ValueForm, differing: bool) -> bool:
         if first.kind is second.kind is Kind.ITEMS:  # both can be empty
             return not differing or self.exists(first.parts[0], second.parts[0], differing=True)
         ours, theirs = _positions(first, len(second.parts)), _positions(second, len(first.parts))
         pairs = list(zip(ours, theirs, strict=False))
         return len(ours) == len(theirs) and self._members(pairs, pairs if differing else None)
 
-    def _objects(self, first: Form, second: Form, differing: bool) -> bool:
+    def _objects(self, first: ValueForm, second: ValueForm, differing: bool) -> bool:
         first, second = (second, first) if first.kind is Kind.ENTRIES else (first, second)
         if first.kind is Kind.ENTRIES:
             (keys, values), (other_keys, other_values) = first.parts, second.parts
@@ -245,14 +245,16 @@ class Overlaps:
             [common[name] for name in required], common.values() if differing and len(classes) == 1 else None
         )
 
-    def _members(self, required: Iterable[tuple[Form, Form]], differing: Iterable[tuple[Form, Form]] | None) -> bool:
+    def _members(
+        self, required: Iterable[tuple[ValueForm, ValueForm]], differing: Iterable[tuple[ValueForm, ValueForm]] | None
+    ) -> bool:
         """Whether all required pairs overlap, and one of `differing`, if that is given, with different values."""
         return all(self.exists(*pair) for pair in required) and (
             differing is None or any(self.exists(*pair, differing=True) for pair in differing)
         )
 
 
-def _share_choice(choices: Form, other: Form, differing: bool) -> bool:
+def _share_choice(choices: ValueForm, other: ValueForm, differing: bool) -> bool:
     if choices.kind is other.kind is Kind.CHOICE and _is_flag(choices) and _is_flag(other):
         return True  # both have 0
     return any(
@@ -262,7 +264,7 @@ def _share_choice(choices: Form, other: Form, differing: bool) -> bool:
     )
 
 
-def _share_text(first: Form, second: Form) -> bool:
+def _share_text(first: ValueForm, second: ValueForm) -> bool:
     if not _is_text(first) or not _is_text(second):
         return False
     if issubclass(first.cls, ANY_TEXT) or issubclass(second.cls, ANY_TEXT):

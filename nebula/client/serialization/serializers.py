@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, overload
 from nebula.client.core.records.building import Message
 from nebula.client.core.values import invalid_argument
 from nebula.client.serialization.class_schemas import avro_schema, json_schema, members_of, union_writer
-from nebula.client.serialization.forms import Form, Kind
+from nebula.client.serialization.forms import Kind, ValueForm
 from nebula.client.serialization.instances import FROM_BINARY, FROM_JSON, classes_of, json_steps
 from nebula.client.serialization.model_schemas import (
     event_types,
@@ -131,7 +131,7 @@ class SchemaRegistrar:
         return Serializer(subject, self._id_of(subject, body), write)
 
     def _json_serializer(
-        self, subject: str, members: list[Form], references: list[Reference], message: str | None
+        self, subject: str, members: list[ValueForm], references: list[Reference], message: str | None
     ) -> Serializer:
         """A serializer for the JSON Schema of one class or several.
         If the subject refuses that, new optional fields are registered untyped."""
@@ -193,7 +193,7 @@ class SchemaRegistrar:
         }
 
 
-def _check_change(subject: str, members: list[Form], text: SchemaText, latest: SchemaText) -> None:
+def _check_change(subject: str, members: list[ValueForm], text: SchemaText, latest: SchemaText) -> None:
     """Compare classes with the latest version, including the types that the registry does not see.
 
     :raises SchemaRefused: the classes cannot read the records of that version.
