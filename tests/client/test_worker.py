@@ -13,7 +13,7 @@ import time
 from collections import Counter
 from concurrent.futures import Future
 from contextvars import Context
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from datetime import timedelta
 from types import SimpleNamespace
 
@@ -407,6 +407,10 @@ class MistakeTests(WithBroker, SynchronousTestCase):
         with NebulaClient(self.broker.bootstrap) as without_registry:
             self.assertRaisesRegex(
                 InvalidArgument, "registry_url", without_registry.run, print, "in", group="g", into=Order
+            )
+            twins = make_dataclass("Delete", [("user", int)]) | make_dataclass("Welcome", [("user", int)])
+            self.assertRaisesRegex(
+                InvalidArgument, "same JSON", without_registry.run, print, "in", group="g", into=twins
             )
         self.assertRaises(TransactionMisuse, self.broker.client(transactional_id="t").run, print, "in", group="g")
         self.assertEqual((self.lag(), self.letters()), (1, []))

@@ -249,7 +249,7 @@ class WorkerMethods(LetterMethods):
         )
         options = options._replace(ranks=topic_ranks(topic, topic_order), clock_ahead_ms=lambda: self._clock_ahead_ms)
         decode = partial(SchemaMethods.decode, self)
-        wrapped_handler = Handler(handler, into, decode, host, around_attempt, on_dead_letter)
+        wrapped_handler = Handler(handler, self._checked_into(into), decode, host, around_attempt, on_dead_letter)
         route = letter_route(dead_letter_topic, topic)
         pool_options = PoolOptions(rules, route, as_converted(time_limit), context == "thread", skip_superseded)
         pool = self._new_pool(host, wrapped_handler, pool_options, self._publish_letter, host.tracer(group))
