@@ -1,8 +1,10 @@
 """The state that a process's connections to one broker URL share: the client, bindings and private queues."""
 
+import logging
 import os
 import re
 import ssl
+from concurrent.futures import Future
 from typing import Any
 
 from kombu import Connection
@@ -15,9 +17,10 @@ from nebula.celery.options import TRANSPORT_OPTIONS, QueueOrder, queue_order, wa
 from nebula.celery.private_queues import PrivateQueue
 from nebula.celery.revocation import revoke_schedules
 from nebula.celery.topics import NamespaceTopics
-from nebula.client import NebulaClient
+from nebula.client import NebulaClient, Published
 from nebula.errors.client import InvalidArgument
 
+log = logging.getLogger("nebula.celery")
 DEFAULT_HOST, DEFAULT_PORT, DEFAULT_NAMESPACE = "127.0.0.1", 7001, "celery"
 FETCH_MAX_WAIT_S = 2.0
 """How long the fetches of an idle worker wait. A task ends the wait at once, but a stopping worker does not."""
@@ -89,12 +92,14 @@ class CeleryNamespace:
         """Publish a monitoring event without waiting.
 
         A worker sends events from its event loop, where Celery would retry them throughout an outage.
+        A lost event does not make the worker's exit status 1.
         """
         for queue in {each.queue for each in self.bindings.known(exchange, routing_key)}:
             topic = (
                 self.topics.exchange(exchange, False) if queue == PRIVATE_QUEUES else self.topics.queue(queue, 0, False)
             )
-            self.client.publish_later(topic, routing_key, json.dumps(envelope), partition=0)
+            sent = self.client.publish_later(topic, routing_key, json.dumps(envelope), partition=0)
+            sent.add_done_callback(_note_lost_event)
 
     def _route(self, exchange: str, routing_key: str, is_task: bool) -> set[str]:
         """The queues for a message.
@@ -164,3 +169,8 @@ def tls_context(use_ssl: Any) -> ssl.SSLContext | None:
     if options.get("certfile"):
         context.load_cert_chain(options["certfile"], options.get("keyfile"))
     return context
+
+
+def _note_lost_event(sent: Future[Published]) -> None:
+    if (error := sent.exception()) is not None:
+        log.debug("a monitoring event was not stored: %s", error)
