@@ -234,7 +234,6 @@ class Receipt(NamedTuple):
             return None
 
 
-LEVEL_TOO_LOW = "recurring schedules need a later release"
 NO_DUE_TIME = f"a schedule needs the header {AT} with its due time in milliseconds since 1970, in decimal digits"
 
 

@@ -10,7 +10,6 @@ from nebula.client.core.connections.cluster import Cluster, pause
 from nebula.client.core.connections.connection import Connection, NodeResponse
 from nebula.client.core.connections.network import Address
 from nebula.client.core.producing.batches import OutgoingBatch, PartitionQueue
-from nebula.client.core.producing.schedules import unsupported_rule
 from nebula.client.core.producing.transactions import OVER
 from nebula.client.core.settings import CODECS
 from nebula.errors.client import (
@@ -400,8 +399,7 @@ class Sender:
             hinted = row is not None and self._cluster.metadata.hint(queue.tp, row)
             self._retry(queue, batch, error, hinted)
         else:
-            unsupported = unsupported_rule(batch.rows[0][2], message) if len(batch.rows) == 1 else None
-            self._give_up(queue, batch, unsupported or error)
+            self._give_up(queue, batch, error)
 
     def _next_codec(self, batch: OutgoingBatch) -> int:
         """The next of `COPY_CODECS` for a batch of one record; 0 if none is left, or the record is not a copy."""
@@ -466,10 +464,9 @@ class Sender:
         queue.sent.remove(batch)
         self._release_sequence(queue, batch)
         for index in reversed(rejected):
-            unsupported = unsupported_rule(batch.rows[index][2], named[index])
             target, target_index = batch.take_out(index)
             text = f"publishing to {queue.tp}: {named[index]}" if named[index] else error.text
-            refused = unsupported or from_kafka(error.kafka_code or 0, text)
+            refused = from_kafka(error.kafka_code or 0, text)
             if self._transactions is not None:
                 self._transactions.fail(refused)
             target.failed(target_index, refused)
