@@ -80,17 +80,20 @@ def next_restore_point(names: Iterable[str], now: datetime) -> str:
 
 def prune(store: Place, keep: int) -> int:
     """Delete all but the newest catalogs of each selection of topics, and the chunks that only those needed.
+    The newest complete catalog of a selection always stays, because later ones may lack what it has.
 
     Returns how many files were removed.
     """
     names, counts, expired = store.names(), Counter[frozenset[str]](), list[str]()
     needed: dict[tuple[str, int], Offset] = {}
-    has_corrupt_catalog = False
+    has_corrupt_catalog, with_complete = False, set[frozenset[str]]()
     for made in reversed(stored_restore_points(store)):
         catalog = next(readable_catalogs(store, [made], []), None)
         selection = catalog.selection if catalog is not None else frozenset()
         counts[selection] += 1
-        if counts[selection] > keep:
+        if catalog is not None and not catalog.incomplete and selection not in with_complete:
+            with_complete.add(selection)
+        elif counts[selection] > keep:
             expired.insert(0, f"catalogs/{made}.json")
             continue
         if catalog is None:
@@ -115,9 +118,27 @@ def choose_catalog(store: Place, at: str | None, topics: Collection[str] = ()) -
     """The newest catalog that is not younger than the time `at`, and is of the whole cluster or has these topics.
 
     One that was made with -t is also chosen if `at` is its name, or if no earlier one has another topic.
+    An incomplete one that lacks some of the topics gives way to an earlier one that has them, unless `at` is its name.
 
     :raises BackupFailed: there is none, it is corrupt, or `at` is not a time.
     """
+    chosen = _newest_for(store, at, topics)
+    if chosen.incomplete and chosen.made != at and not chosen.topics.keys() >= {*topics}:
+        return next((each for each in _back_to_complete(store, chosen) if each.topics.keys() >= {*topics}), chosen)
+    return chosen
+
+
+def _back_to_complete(store: Place, later: Catalog) -> Iterator[Catalog]:
+    """The earlier catalogs of the same selection, newest first, up to a complete one."""
+    earlier = [made for made in reversed(stored_restore_points(store)) if made < later.made]
+    for catalog in readable_catalogs(store, earlier, []):
+        if catalog.selection == later.selection:
+            yield catalog
+            if not catalog.incomplete:
+                return
+
+
+def _newest_for(store: Place, at: str | None, topics: Collection[str]) -> Catalog:
     found = newest_catalogs(store, at)
     newest = next(found)
     if newest.made == at or not newest.selection or (topics and newest.topics.keys() >= {*topics}):
@@ -136,10 +157,13 @@ def choose_catalog(store: Place, at: str | None, topics: Collection[str] = ()) -
 
 
 def skipped_notes(store: Place, at: str | None, chosen: Catalog, topics: Collection[str] = ()) -> list[str]:
-    """A note if `choose_catalog` has passed over a restore point that has a newer state of some of these topics."""
+    """A note if `choose_catalog` has passed over a restore point that has a newer state of some of these topics,
+    or over an incomplete one."""
     if chosen.made == stored_restore_points(store)[-1]:
         return []
     for newer in takewhile(lambda each: each.made != chosen.made, newest_catalogs(store, at)):
+        if newer.incomplete and newer.selection == chosen.selection:
+            return [f"the newer restore point {newer.made} is not used, because it is incomplete and lacks topics"]
         if names := sorted(name for name in newer.selection if not topics or name in topics):
             return [
                 f"the newer restore point {newer.made} is not used, because it has only some topics. "

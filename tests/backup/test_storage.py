@@ -57,10 +57,13 @@ class BucketLockTests(MemoryCase):
     def test_a_store_that_fails(self):
         """If this failed, an outage would look like an empty or corrupt backup, or like a completed deletion."""
         self.back_up()
+        self.log.write("e")
+        self.log.start = 4
+        self.back_up()
         for operation, act in (
             ("list", self.place.names),
             ("get", self.restore),
-            ("delete", partial(prune, self.place, 0)),
+            ("delete", partial(prune, self.place, 1)),
         ):
             self.bucket.failing = {operation: "backup/topics"}
             self.assertRaisesRegex(BackupFailed, "Check the URL", act)
