@@ -18,8 +18,9 @@ Committed offsets are read before the partitions' end offsets, and none is resto
 - `cluster_access`: the requests that backups and `nebula apply` make through the client.
 - `tier_references`: uses the objects of tiered storage in place of chunks.
 - `tier_recovery`: finds the tiered topics that a bucket has and a backup does not.
-- `later_transactions`: refuses uploaded transactions that are newer than the groups' positions.
-- `transaction_cut`: end offsets that include the transactions that were committed before the backup.
+- `end_offsets`: applies the two cuts below to a backup.
+- `transaction_cut`: end offsets and positions that divide no transaction. `transaction_history`: observes transactions.
+- `batch_checks`: checks each restored batch for transactions that are newer than the positions, and for schema IDs.
 - `schedule_cut`: end offsets that divide no delivery of scheduled records.
   `schedule_reconciliation`: corrects a copy that does.
 - `making`, `restoring`: the steps themselves. `restore_notes`: how the result differs from the original.

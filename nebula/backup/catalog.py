@@ -12,9 +12,9 @@ from nebula.model import DecodeError, NebulaError, Offset
 from nebula.old_formats.backups import current_catalog
 from nebula.records.schedules import target_of
 
-NEWEST_FORMAT = 3
+NEWEST_FORMAT = 4
 """The newest version of the catalog's format. A reader refuses one that it does not know.
-Format 3 is used only for offsets with origins."""
+Format 3 is used only for offsets with origins, and format 4 only for `CatalogTopic.left_out`."""
 FIELDS_SINCE_FORMAT_2 = (
     "group_configs",
     "node_configs",
@@ -71,6 +71,9 @@ class CatalogTopic:
     """Whether a mirror was filling the topic; None if that is unknown."""
     doubts: list[str] = field(default_factory=list)
     """The known reasons why the copy may not be exact, which `restore` and `check` repeat."""
+    left_out: dict[str, list[tuple[Offset, Offset]]] = field(default_factory=dict)
+    """By partition number, the sorted ranges before the end whose transactions committed after the restore point.
+    See `transaction_cut`."""
 
     def schedule_target(self, name: str) -> str:
         """The topic whose schedules this one holds under `name`; empty if it is an ordinary topic."""
@@ -156,6 +159,11 @@ class Catalog:
                 del row["source_offset"], row["writer"]
             else:
                 form = 3
+        for row in fields["topics"].values():
+            if row["left_out"]:
+                form = 4
+            else:
+                del row["left_out"]
         rest = json.dumps({"form": form, **fields}, indent=1, ensure_ascii=False).encode().removeprefix(b"{\n")
         return b'{\n "made": "crc32c %08x",\n' % crc32c(rest) + rest
 
@@ -185,6 +193,7 @@ class Catalog:
                     is_selected=row["is_selected"],
                     is_mirrored=row["is_mirrored"],
                     doubts=row["doubts"],
+                    left_out={key: list(map(tuple, spans)) for key, spans in row.get("left_out", {}).items()},
                 )
                 for name, row in fields.pop("topics").items()
             }

@@ -1,7 +1,6 @@
 """Reads a cluster's state into a catalog: groups' positions, configs, users, ACLs, quotas and mirrors."""
 
 from collections.abc import Collection, Mapping
-from contextlib import suppress
 from dataclasses import replace
 from typing import Any, NotRequired, TypedDict
 
@@ -11,6 +10,7 @@ from nebula.backup.cluster_access import (
     SHORT_TIMEOUT_S,
     ClusterAccess,
     ShareProgress,
+    StoredOffset,
     configs_set_at,
     is_transient,
     send_concurrently,
@@ -19,6 +19,7 @@ from nebula.backup.state_reader import StateReader
 from nebula.client import GroupRow, Node
 from nebula.client.core.administration.acls import Acl
 from nebula.client.reports import UnknownReport, require_report
+from nebula.cluster.groups.records import OffsetKey
 from nebula.errors.client import (
     ClientError,
     InvalidRequest,
@@ -93,6 +94,14 @@ class CatalogState:
         self._read_groups(None if topics is None else set(topics))
         if topics is not None:
             self._read_group_configs([*self.catalog.groups, *self.catalog.share_groups])
+
+    def replace_offsets(self, offsets: Mapping[OffsetKey, StoredOffset]) -> None:
+        """Give groups these offsets in place of those that `read_positions` has found."""
+        for group in {key.group for key in offsets}:
+            rows = {(row.topic, row.partition): row for row in self.catalog.groups.get(group, ())}
+            for key in (key for key in offsets if key.group == group):
+                rows[key.topic, key.partition] = CatalogOffset(key.topic, key.partition, *offsets[key])
+            self.catalog.groups[group] = [rows[key] for key in sorted(rows)]
 
     def _read_groups(self, topics: Collection[str] | None) -> None:
         """Groups that cannot be read keep the positions of the previous backup."""
@@ -186,8 +195,11 @@ class CatalogState:
         except InvalidRequest as error:
             self._note_incomplete("users and their passwords", error, WHOLE_CLUSTER)
         if users is None:
-            with suppress(ClientError):
+            try:
                 self.catalog.users_without_credentials.extend(self._reader.user_names())
+            except ClientError as error:
+                if isinstance(error, NotAuthorised) or is_transient(error):  # otherwise the cluster has no such users
+                    self.notes.append(f"not verified: whether the cluster has users ({error.text or error.what})")
         if self.catalog.users_without_credentials:
             names = ", ".join(self.catalog.users_without_credentials)
             self.notes.append(f"the cluster does not export the credentials of these users: {names}")
@@ -219,12 +231,17 @@ class CatalogState:
         The report is requested again, because it must be at least as recent as the end offsets of the backup.
         """
         losses: dict[str, list[str]] = {}
-        with suppress(InvalidRequest, NotAuthorised):  # a backup of some topics needs no permission on the cluster
-            for mirror in self._reported_mirrors():
-                for partition in mirror.get("lost_tombstones", ()):
-                    text = f"the mirror may differ or have lost tombstones, so that deleted keys remain: {partition}"
-                    topic, _, _number = partition.rpartition("-")
-                    losses.setdefault(topic, []).append(text)
+        mirrors: list[ReportedMirror] = []
+        try:
+            mirrors = self._reported_mirrors()
+        except UnknownReport:
+            pass
+        except (InvalidRequest, NotAuthorised) as error:  # a backup of some topics needs no permission on the cluster
+            self.notes.append(f"not verified: whether mirrors have lost tombstones ({error.text or error.what})")
+        for partition in (each for mirror in mirrors for each in mirror.get("lost_tombstones", ())):
+            text = f"the mirror may differ or have lost tombstones, so that deleted keys remain: {partition}"
+            topic, _, _number = partition.rpartition("-")
+            losses.setdefault(topic, []).append(text)
         return losses
 
     def _read_acls(self) -> list[Acl] | None:

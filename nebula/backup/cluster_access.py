@@ -19,6 +19,7 @@ from nebula.client.core.connections.apis import (
     CREATE_PARTITIONS,
     CREATE_TOPICS,
     DESCRIBE_CONFIGS,
+    LIST_TRANSACTIONS,
     PRODUCE,
     ApiKey,
 )
@@ -183,10 +184,27 @@ class ClusterAccess:
 
     def high_watermarks(self, partitions: Iterable[TopicPartition]) -> dict[TopicPartition, Offset]:
         """The end of each partition, including the records of open transactions."""
-        found = self._run(
-            lambda deadline: list_offsets(self._core.cluster, dict.fromkeys(partitions, LATEST), deadline)
-        )
+        wanted = dict.fromkeys(partitions, LATEST)
+        found = self._run(lambda deadline: list_offsets(self._core.cluster, wanted, deadline)) if wanted else {}
         return {tp: row[0] for tp, row in found.items()}
+
+    def transaction_states(self, producers: Iterable[int]) -> dict[int, set[str]]:
+        """The states that the nodes report for the transactions of these producer IDs. A producer is absent if its
+        coordinator does not respond, or this user may not describe its transactional ID."""
+        cluster, found = self._core.cluster, dict[int, set[str]]()
+        body: bodies.ListTransactionsRequest = {"state_filters": [], "producer_id_filters": list(producers)}
+
+        async def ask(node: int) -> None:
+            with suppress(ClientError):
+                response = await cluster.node(node).call(LIST_TRANSACTIONS, body, SHORT_TIMEOUT_S)
+                for row in response.body["transaction_states"]:
+                    found.setdefault(row["producer_id"], set()).add(row["transaction_state"])
+
+        async def ask_all(_deadline: float) -> None:
+            await self._core.loop.gather(map(ask, list(cluster.metadata.nodes)))
+
+        self._run(ask_all)
+        return found
 
     def offsets_when_stable(self, written: Mapping[TopicPartition, Offset], seconds: float) -> PartitionSpans:
         """Like `offsets`, but wait up to `seconds` until no transaction is open before the offsets in `written`."""

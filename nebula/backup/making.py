@@ -35,11 +35,10 @@ from nebula.backup.continuation import (
     max_copy_age_ms,
     note_last_batch,
 )
+from nebula.backup.end_offsets import EndOffsets
 from nebula.backup.places import BackupBucket, Place
 from nebula.backup.restore_points import TIME_FORMAT, next_restore_point, readable_catalogs, stored_restore_points
-from nebula.backup.schedule_cut import consistent_offsets
 from nebula.backup.tier_references import OffsetSpan, TierListing, subtract_spans
-from nebula.backup.transaction_cut import MAX_CUTS, after_committed, topics_with_commits
 from nebula.backup.waiting_retries import check_retries, retries_to_back_up
 from nebula.client.core.administration.admin import Config
 from nebula.client.core.consuming.positions import measure_whole_batches
@@ -66,9 +65,8 @@ CHUNK_BYTES = 32 << 20
 MAX_SKIPPED_DOWNLOADS = 3
 """Unreadable objects after which a backup takes the store for down, and copies only local records.
 Each costs a timeout."""
-MAX_ROUNDS, SHORT_ROUND_S = 10, 1.0
-"""The rounds in which an overtaken partition is read up to its end, and the length of one in which no record is both
-written and compacted."""
+MAX_ROUNDS = 10
+"""The rounds in which an overtaken partition is read up to its end."""
 TIERED = "remote.storage.enable"
 
 
@@ -117,8 +115,10 @@ class BackupWriter:
         """Topics that were compacted only between two backups, as their gaps show. They are copied afresh."""
         self._unread: set[TopicPartition] = set()
         """Partitions that stay as the previous backup has them."""
-        self._warnings: dict[str, list[str]] = {}
-        """The warnings that the catalog keeps, by topic."""
+        self._left_out: dict[TopicPartition, list[OffsetSpan]] = {}
+        """See `CatalogTopic.left_out`."""
+        self._with_transactions: set[TopicPartition] = set()
+        """Partitions of which this backup has copied transactional batches."""
         self.notes: list[str] = []
         if self._made != now.strftime(TIME_FORMAT):
             self.notes.append(
@@ -179,14 +179,21 @@ class BackupWriter:
         }
         tiered = self._list_tier(described)
         self._schedule_topics = {name for name, (topic, _configs) in described.items() if topic.schedule_target(name)}
-        offsets = self._choose_ends(state, partitions)
+        ends = EndOffsets(self._cluster, state, self._partial_transactions)
+        offsets = ends.choose(partitions, self._schedule_topics, topics and [*topics, *self._retry_topics])
+        self._left_out, self._ends_read_at = ends.left_out, ends.read_at
         self.notes += check_retries(self._cluster, self.catalog, described, is_whole=topics is None)
-        self.notes += dict.fromkeys(doubt for row in self._warnings.values() for doubt in row)
+        self.notes += dict.fromkeys(doubt for row in ends.warnings.values() for doubt in row)
         losses = state.mirror_losses() if any(topic.is_mirrored for topic, _configs in described.values()) else {}
         send_concurrently(lambda tp: self._check_continues(described[tp.topic][0], tp, *offsets[tp]), offsets)
+        self.notes += [
+            f"not verified: that {name} still has the records that the previous backup has copied. If the cluster was "
+            "rolled back since, use a new location"
+            for name in sorted(self._unverified - self._compacted)  # a compacted topic is copied afresh
+        ]
         for name, (topic, configs) in described.items():
             topic.partitions[:] = [self._span_to_copy(topic, tp, offsets.get(tp)) for tp in partitions[name]]
-            topic.doubts.extend([*self._warnings.get(name, ()), *losses.get(name, ())])
+            topic.doubts.extend([*ends.warnings.get(name, ()), *losses.get(name, ())])
             if name in tiered:
                 self._refer_to_tier(name, topic)
             is_selected = topics is not None and name not in self._retry_topics
@@ -195,74 +202,6 @@ class BackupWriter:
             read = (tp for tp in partitions[name] if tp not in self._unread)
             self.offsets_to_copy += sum(end - first for tp in read for first, end in self._uncopied(topic, tp))
         self._outdated.clear()  # these topics have new folders now
-
-    def _choose_ends(self, state: CatalogState, partitions: Mapping[str, list[TopicPartition]]) -> PartitionSpans:
-        """Read the groups' positions and then the partitions' offsets, until no transaction has committed meanwhile."""
-        offsets = self._cluster.available_offsets([each for row in partitions.values() for each in row])
-        note_count, incomplete, divided = len(self.notes), len(self.catalog.incomplete), list[str]()
-        for _ in range(MAX_CUTS):
-            del self.notes[note_count:], self.catalog.incomplete[incomplete:]
-            before = dict(offsets)
-            state.read_positions(self._selection and [*self._selection, *self._retry_topics])
-            reported = len(self.catalog.incomplete)
-            offsets |= self._cut_transactions(offsets)
-            self._ends_read_at = time.monotonic()
-            cut = partial(self._cut_schedules, partitions=partitions, available=offsets)
-            for spans in send_concurrently(cut, sorted(self._schedule_topics)):
-                offsets |= spans
-            if len(self.catalog.incomplete) > reported:  # another round would only wait as long again
-                return offsets
-            try:
-                divided = topics_with_commits(self._cluster, before, offsets, self._schedule_topics)
-            except ClientError:
-                divided = sorted({tp.topic for tp, span in offsets.items() if span[1] > before[tp][1]})
-            if not divided:
-                return offsets
-        where = divided[0] + (" and other topics" if len(divided) > 1 else "")
-        for name in divided:
-            if self._partial_transactions:
-                self._warnings.setdefault(name, []).append(
-                    f"transactions kept committing in {where}, so the backup may have the last ones in part, or without"
-                    " their offsets"
-                )
-            else:
-                why = "they kept committing; pause their application, or accept that with --partial-transactions"
-                self.catalog.incomplete.append([name, f"parts or offsets of the last transactions in {name} ({why})"])
-        return offsets
-
-    def _cut_transactions(self, available: PartitionSpans) -> PartitionSpans:
-        """The offsets that include all transactions whose group offsets the backup has."""
-        try:
-            spans, incomplete, inexact = after_committed(self._cluster, available) if available else ({}, [], [])
-        except ClientError as error:
-            what = "a check that it has all records of committed transactions"
-            self.catalog.incomplete.append(["", f"{what} ({error.text or error.what})"])
-            return {}
-        for tp in incomplete:
-            why = "an earlier transaction stays open there; see `nebula txn list`"
-            self.catalog.incomplete.append(
-                [tp.topic, f"committed transactions in {tp} from offset {spans[tp][1]} on ({why})"]
-            )
-        for name in sorted({tp.topic for tp in inexact}):
-            why = "a group that wrote them may skip their input; see `nebula txn list`"
-            self.catalog.incomplete.append([name, f"acknowledged records behind an open transaction in {name} ({why})"])
-        return spans
-
-    def _cut_schedules(
-        self, name: str, partitions: Mapping[str, list[TopicPartition]], available: PartitionSpans
-    ) -> PartitionSpans:
-        """The offsets of a schedule topic and its target at which each scheduled record is in exactly one of them."""
-        target = target_of(name)
-        both = [*partitions[name], *partitions.get(target, ())]
-        # `_span_to_copy` reports the partitions without a leader.
-        if target not in partitions or not all(tp in available for tp in both):
-            return {}
-        try:
-            return consistent_offsets(self._cluster, target, both)
-        except BackupFailed as error:
-            what = f"a common end of {target} and {name}, so a restore may lose or repeat recently delivered records"
-            self.catalog.incomplete.append([name, f"{what} ({error})"])
-            return {}
 
     def _list_tier(self, topics: Mapping[str, tuple[CatalogTopic, Mapping[str, Config]]]) -> list[str]:
         """List the new objects at the backup's URL, and return the topics that have this URL as their tier.
@@ -407,12 +346,16 @@ class BackupWriter:
         elif span is None:
             why = "it has no leader"
         else:
+            if tp in self._left_out:
+                topic.left_out[str(tp.partition)] = self._left_out[tp]
             return span
         previous = self._previous_copy(topic, tp)
         first, end = previous.partitions[tp.partition] if previous is not None else (0, 0)
         if previous is not None and str(tp.partition) in previous.epochs:
             topic.epochs[str(tp.partition)] = previous.epochs[str(tp.partition)]
             topic.checksums[str(tp.partition)] = previous.checksums.get(str(tp.partition), 0)
+        if previous is not None and str(tp.partition) in previous.left_out:
+            topic.left_out[str(tp.partition)] = previous.left_out[str(tp.partition)]
         self._unread.add(tp)
         self.catalog.incomplete.append([tp.topic, f"{tp} from offset {end} on ({why})"])
         return first, end
@@ -516,24 +459,31 @@ class BackupWriter:
         names = topics.keys() - self._schedule_topics
         suspects = [tp for tp in partitions if tp in self._with_gaps and tp.topic in names]
         spans = self._cluster.offsets(suspects)
-        return {tp: span for tp, span in spans.items() if span[1] > topics[tp.topic].partitions[tp.partition][1]}
+        return {
+            tp: span
+            for tp, span in spans.items()
+            if tp in self._left_out or span[1] > topics[tp.topic].partitions[tp.partition][1]
+        }
 
     def _read_to_current_end(self, topic: CatalogTopic, tp: TopicPartition) -> None:
+        """Extend the copy of an overtaken partition. That is no remedy if it takes transactions beyond the cut."""
+        why = "its end could not be reached"
         for _ in range(MAX_ROUNDS):
-            began = time.monotonic()
             if not (spans := self._overtaken([tp])):
                 return
             self._with_gaps.remove(tp)
-            first, at = topic.partitions[tp.partition]
+            self._with_transactions.discard(tp)
+            first, end = topic.partitions[tp.partition]
             topic.partitions[tp.partition] = first, spans[tp][1]
-            at, error = self._copy_range(topic, tp, at, spans[tp][1], lambda _count: None)
+            at, error = self._copy_range(topic, tp, end, spans[tp][1], lambda _count: None)
             topic.partitions[tp.partition] = first, at
+            if tp in self._left_out or tp in self._with_transactions:
+                why = "later transactions have replaced them, and may be copied in part"
+                break
             if error is not None:
                 break
-            if time.monotonic() - began < SHORT_ROUND_S:
-                return
-        why = "its end could not be reached; raise its min.compaction.lag.ms"
-        self.catalog.incomplete.append([tp.topic, f"any keys that {tp} compacted during the backup ({why})"])
+        what = f"any keys that {tp} compacted during the backup"
+        self.catalog.incomplete.append([tp.topic, f"{what} ({why}; raise its min.compaction.lag.ms)"])
 
     def _sealed_from(self, topic: CatalogTopic, tp: TopicPartition) -> Offset:
         """The offset from which a partition's chunks are sealed.
@@ -633,8 +583,10 @@ class BackupWriter:
             if needs_all and has_gaps(fetched.data[:size], at, end):
                 self._outdated.add(tp.topic)
                 break
-            for _header, batch in committed_between(fetched.data[:size], fetched.aborted, at, end):
+            for committed, batch in committed_between(fetched.data[:size], fetched.aborted, at, end):
                 data += batch
+                if committed.is_transactional:
+                    self._with_transactions.add(tp)
             if fetched_end > last and (header := header_at(fetched.data[:size], last)) is not None:
                 note_last_batch(topic, tp.partition, header)
             if tp.topic in self._compacted and has_gaps(fetched.data[:size], at, end):

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import NamedTuple
 
+from nebula.backup.batch_checks import BatchChecks
 from nebula.backup.checking import join_abridged
 from nebula.backup.cluster_access import ClusterAccess
-from nebula.backup.later_transactions import check_later_transactions
 from nebula.backup.making import BackupWriter
 from nebula.backup.places import Place
 from nebula.backup.restore_notes import omitted_schemas, restore_notes
@@ -39,7 +39,7 @@ def create_backup(
     *,
     partial_transactions: bool = False,
 ) -> BackupWriter:
-    """Add a restore point of these topics, or of the whole cluster, and delete all but the newest `keep`.
+    """Add a restore point of these topics, or of the whole cluster, and delete the old ones (see `prune`).
 
     :param on_note: gets the notes on what the selection of topics omits. The warnings are in the result.
     """
@@ -73,6 +73,7 @@ class RestoreOptions:
     source_cluster: str = ""
     with_deleted: bool = False
     partial_transactions: bool = False
+    ignore_schema_ids: bool = False
     dry_run: bool = False
 
     @property
@@ -113,7 +114,15 @@ class Restore:
         """
         options, plan, client = self._options, self._plan, cluster.client
         is_whole, is_latest = not options.topics, options.restore_point is None
-        restorer = Restorer(cluster, self._place, self.catalog, self._configs, is_latest, options.with_deleted)
+        # A topic that returns to its cluster alone needs all its transactions, because the inputs' groups have gone on.
+        returns_alone = len(options.topics) == 1 and client.cluster_id() == self.catalog.cluster
+        checks = BatchChecks(
+            self.catalog.made,
+            refuses_transactions=not (options.partial_transactions or returns_alone),
+            accepts_other_schemas=options.ignore_schema_ids,
+        )
+        arguments = cluster, self._place, self.catalog, self._configs, is_latest, options.with_deleted
+        restorer = Restorer(*arguments, checks=checks, keep_closed=options.keep_closed)
         if is_whole:
             restorer.missing |= dict.fromkeys(plan.left_out)
         unsaved = [name for name, into in self.topics if name == into and name in plan.only_in_tier]
@@ -130,11 +139,7 @@ class Restore:
         offsets = restorer.check_topics(topics)
         if not options.keep_closed:
             restorer.check_groups(topics, is_whole=is_whole)
-        own = [name for name, into in self.topics if name == into]
-        # A topic that returns to its cluster alone needs all its transactions, because the inputs' groups have gone on.
-        returns_alone = len(options.topics) == 1 and client.cluster_id() == self.catalog.cluster
-        if is_latest and not (options.partial_transactions or returns_alone):
-            check_later_transactions(self._place, plan, own)
+        restorer.check_uploads(topics, options.dry_run)
         differences = restore_notes(self.catalog, options.names, client.cluster_id(), len(client.nodes()))
         for note in (*differences, *plan.notes, *restorer.notes):  # now, because the rest may take hours
             on_note(note)

@@ -28,7 +28,13 @@ from nebula.backup.rescue_target import (
     surplus_keys,
 )
 from nebula.backup.restore_notes import omitted_schemas
-from nebula.backup.schema_ids import ID_PROTECTION, is_reservation, protect_ids_without_registry, reserve_schema_ids
+from nebula.backup.schema_ids import (
+    ID_PROTECTION,
+    SchemaName,
+    is_reservation,
+    protect_ids_without_registry,
+    reserve_schema_ids,
+)
 from nebula.backup.state_writer import StateWriter
 from nebula.backup.survivor import Survivor, catalog_of_state
 from nebula.broker.disk.offline import (
@@ -41,7 +47,7 @@ from nebula.client.core.values import KeptTime
 from nebula.cluster.admission import Admission
 from nebula.cluster.config_edits import INHERITED
 from nebula.cluster.configs import DEFINITIONS, BadConfig, effective_config, validate_configs
-from nebula.cluster.equality import config_differences, missing_partitions, without_closing_configs
+from nebula.cluster.equality import config_differences, missing_partitions, named_schemas, without_closing_configs
 from nebula.cluster.state import ClusterState
 from nebula.cluster.topics import INTERNAL
 from nebula.errors.words import format_count
@@ -251,7 +257,8 @@ class Rescue:
                 )
             return
         if not self._survivor.has_all_groups:
-            self.missing["the positions of some groups (this node lacks partitions of the internal topics)"] = None
+            why = "this node lacks partitions of the internal topics, or has unreadable records there"
+            self.missing[f"the positions of some groups ({why})"] = None
         if (
             state is not None
             and not self.is_full_rescue
@@ -448,7 +455,7 @@ class Rescue:
             tp: self._publish(cluster, tp, files, progress) for tp, files in self.partitions if tp not in self._refused
         }
         with writer.unless_refused(ID_PROTECTION):
-            self._protect_schema_ids(cluster, map(self.into, translations))
+            self._protect_schema_ids(cluster)
         state = self._survivor.state
         if self.is_full_rescue and state is not None:
             writer.configs(catalog_of_state(state))
@@ -459,13 +466,17 @@ class Rescue:
             lambda name: writer.open_topic(name, self._topics[name].configs, _temporary_configs(name)), self._created
         )
 
-    def _protect_schema_ids(self, cluster: ClusterAccess, published: Iterable[TopicPartition]) -> None:
+    def _protect_schema_ids(self, cluster: ClusterAccess) -> None:
         """Keep other schemas from getting the IDs that the published partitions may name."""
         state, client = self._survivor.state, cluster.client
         if SCHEMAS_TOPIC in self._topics:  # the survivor may lack the last schemas
             reserve_schema_ids(client)
         elif state is None or (SCHEMAS_TOPIC in state.topics.topics and state.cluster_id != client.cluster_id()):
-            self.missing |= dict.fromkeys(protect_ids_without_registry(cluster, published, self._survivor.schemas))
+            named: dict[str, set[SchemaName]] = {}
+            for tp, files in (each for each in self.partitions if each[0] not in self._refused):
+                named.setdefault(tp.topic, set()).update(named_schemas(self._records(tp, files)))
+            taken = protect_ids_without_registry(cluster, named, self._survivor.schemas, self.notes)
+            self.missing |= dict.fromkeys(taken)
 
     def _prepare_topic(self, cluster: ClusterAccess, writer: StateWriter, name: str) -> None:
         count, configs, _limits = self._topics[name]

@@ -10,12 +10,15 @@ in a bucket are used only for topics that the backup lacks, because they would b
 """
 
 import threading
+from bisect import bisect_right
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import FIRST_EXCEPTION, CancelledError, ThreadPoolExecutor, wait
 from dataclasses import replace
 from time import monotonic, time
 from typing import NamedTuple
 
+from nebula.backup.batch_checks import BatchChecks
 from nebula.backup.catalog import ID_DIGITS, WHOLE_CLUSTER, BackupFailed, Catalog, CatalogTopic
 from nebula.backup.checking import DOWNLOADS, GIVEN_UP, Gap, batches_between, join_abridged, merged
 from nebula.backup.chunk_files import ChunkName, chunks, mark_sealed
@@ -28,15 +31,7 @@ from nebula.backup.restore_requests import group_into_requests
 from nebula.backup.restored_groups import RestoredGroups
 from nebula.backup.restored_mirrors import RestoredMirrors
 from nebula.backup.schedule_reconciliation import reconcile
-from nebula.backup.schema_ids import (
-    ID_PROTECTION,
-    ids_in_newest_records,
-    is_reservation,
-    protect_ids_without_registry,
-    read_registry,
-    reservations,
-    reserve_schema_ids,
-)
+from nebula.backup.schema_ids import ID_PROTECTION, is_reservation, read_registry, reservations, reserve_schema_ids
 from nebula.backup.state_writer import StateWriter
 from nebula.backup.tier_references import (
     ObjectRange,
@@ -84,9 +79,6 @@ MAX_CONCURRENT_PARTITIONS = 4
 """Partitions that are restored from a bucket at the same time. They share `DOWNLOADS`."""
 MAX_ATTEMPTS, RETRY_BACKOFF_S = 20, 0.2
 """The attempts of a request that fails with a retriable error, and the first backoff, which grows."""
-COMPARED_OFFSETS = 100
-"""Offsets before a partition's end that are compared with the backup before a restore continues there, unless it is
-compacted."""
 START_AGAIN_ADVICE = "Restore it under another name, or delete the topic with all its records and restore it again"
 
 
@@ -116,6 +108,9 @@ class Restorer:
         configs: Mapping[str, str] | None = None,
         latest: bool = False,
         with_deleted: bool = False,
+        *,
+        checks: BatchChecks | None = None,
+        keep_closed: bool = False,
     ) -> None:
         """
         :param configs: replace the configs that the topics had.
@@ -130,7 +125,9 @@ class Restorer:
         self._catalog = replace(
             catalog, topics={name: _mark_if_ordinary(name, each) for name, each in catalog.topics.items()}
         )
-        self._latest, self._with_deleted = latest, with_deleted
+        self._latest, self._with_deleted, self._keep_closed = latest, with_deleted, keep_closed
+        self._checks = checks or BatchChecks(catalog.made)
+        self._gaps: dict[TopicPartition, set[Gap]] = {}
         self._configs = dict(configs or {})
         self._copied = chunks(store.names())
         mark_sealed(self._copied, catalog)
@@ -148,8 +145,6 @@ class Restorer:
         self._is_link_fast = False
         self._unreconciled: dict[TopicToRestore, str] = {}
         """The value of `UNRECONCILED` for each schedule topic that is restored together with its target."""
-        self._extended: set[str] = set()
-        """Topics that get records from the tier which are newer than the backup."""
         self._closed = ClosedTopics(cluster, store)
         self._is_continued = False
         """Whether an earlier restore has begun some of the topics."""
@@ -235,9 +230,14 @@ class Restorer:
         added = [TopicToRestore(name, name) for name in names if (target_of(name) or name) in lacking]
         for kept in sorted({TopicToRestore(name, name) for name in names}.difference(added)):
             # In the backup's own cluster, it has newer retries than the backup.
-            if self._cluster_id != self._catalog.cluster and not _are_filled(self._cluster, self._catalog, [kept]):
+            if self._cluster_id != self._catalog.cluster and not self._is_restored(kept):
                 self.missing[f"the records of {kept.name} (the cluster has another topic of that name)"] = None
         return [*topics, *added]
+
+    def _is_restored(self, topic: TopicToRestore) -> bool:
+        objects = self._tier.usable(self._catalog, topic.name)
+        self._ranges |= {(self._catalog.topics[topic.name].id, number): row for number, row in objects.items()}
+        return _are_filled(self._cluster, self._catalog, [topic]) and self._has_same_records(topic)
 
     def check_topics(self, topics: list[TopicToRestore]) -> int:
         """Check that the topics can be restored, and return how many offsets they cover.
@@ -258,7 +258,8 @@ class Restorer:
         _check_schedule_targets(
             [topic for topic in topics if topic.name in schedule_topics or not target_of(topic.name)]
         )
-        self._include_tier({topic.name for topic in topics})
+        self._include_tier(topics)
+        self._checks.plan(self._catalog, topics, self._cluster_id, self._keep_closed)
         is_resumed = bool(already_open) and was_opening and _are_filled(self._cluster, self._catalog, topics)
         if other := next((topic for topic in already_open if not (is_resumed and self._has_same_records(topic))), None):
             raise BackupFailed(
@@ -298,6 +299,20 @@ class Restorer:
                 self.missing[f"what the backup lacks: {what}"] = None
         return sum(end - first for topic in topics for first, end in self._catalog.topics[topic.name].partitions)
 
+    def check_uploads(self, topics: list[TopicToRestore], is_dry_run: bool) -> None:
+        """Check the uploads after the backup before any is copied, so that the user can still choose the backup alone.
+        Topics that no backup has are checked only while they are copied, which halves the downloads.
+
+        :raises BackupFailed: see `BatchChecks.check`.
+        """
+        for name, into in (each for each in topics if self._checks.checks_transactions(each.into)):
+            saved = self._catalog.topics[name]
+            for number, (first, end) in enumerate(saved.partitions if saved.sealed_from else ()):
+                tp = TopicPartition(into, number)
+                deque(self._batches(saved, tp, max(first, self._checks.saved_end(tp)), end), 0)
+            if is_dry_run and not saved.sealed_from:
+                self.notes.append(f"not verified: whether {name} has transactions, which a restore finds as it copies")
+
     def check_groups(self, topics: list[TopicToRestore], is_whole: bool) -> None:
         """:raises BackupFailed: a group whose positions are to be set has members."""
         names = _under_own_names(topics)
@@ -311,11 +326,11 @@ class Restorer:
             why = f"this cluster has no tier. Start its nodes with --tier, or add -c {TIERED}=false"
             self.missing[f"tiered storage for {join_abridged(tiered, ', ')} ({why})"] = None
 
-    def _include_tier(self, names: set[str]) -> None:
+    def _include_tier(self, topics: list[TopicToRestore]) -> None:
         """Find the ranges that tiered topics have in the bucket, and adjust their offsets."""
         tier = self._tier
         unknown_ends, undescribed = list[str](), list[str]()
-        for name in sorted(names):
+        for name in sorted({topic.name for topic in topics}):
             before = self._catalog.topics[name]
             is_extended = self._latest and before.id[:ID_DIGITS] in tier.topic_ids
             descriptions = tier.descriptions(before.id[:ID_DIGITS]) if is_extended else {}
@@ -348,18 +363,19 @@ class Restorer:
                     undescribed.append(f"{name}-{number}")
             later = sum(end for _, end in current.topic.partitions) - sum(end for _, end in before.partitions)
             if later or (is_extended and not before.sealed_from):  # the backup has not copied the topic
-                self._extended.add(name)
+                for into in (topic.into for topic in topics if topic.name == name):
+                    self._checks.add_uploads(into, before, is_renamed=into != name)
             if later and self._catalog.made:
                 self.notes.append(f"{name} includes {later:,} offsets that were uploaded to the tier after the backup")
         self.notes += _unverified_notes(unknown_ends, undescribed)
 
     def _has_same_records(self, topic: TopicToRestore) -> bool:
-        """Whether an open topic has the backup's last records, as far as retention and compaction have left them."""
+        """Whether an open topic has the backup's records, as far as retention and compaction have left them."""
         saved = self._catalog.topics[topic.name]
         partitions = [TopicPartition(topic.into, number) for number in range(len(saved.partitions))]
         actual = self._cluster.offsets(partitions)
         for tp, (first, end) in zip(partitions, saved.partitions, strict=True):
-            begin = max(first, actual[tp][0], end - COMPARED_OFFSETS)
+            begin = max(first, actual[tp][0])
             if any(each.only_in != "source" for each in self._differences(saved, tp, begin, end)):
                 return False
         return True
@@ -371,21 +387,23 @@ class Restorer:
     def _differences(
         self, saved: CatalogTopic, tp: TopicPartition, begin: Offset, end: Offset
     ) -> list[RecordDifference]:
-        """Compare the cluster's records between two offsets with the backup's, which is the source."""
+        """Compare the cluster's records between two offsets with the backup's, which is the source.
+        Offsets that the backup has lost are not compared."""
         is_compacted = "compact" in self._effective_config(saved, "cleanup.policy")
         last = saved.partitions[tp.partition][1]
-        wanted = (row[0] for row in self._batches(saved.id, tp, begin, min(last, end)))
+        wanted = (row[0] for row in self._batches(saved, tp, begin, min(last, end)))
         if have_same_batches(wanted, self._cluster.committed_batches(tp, begin, end)):
             return []
         last = last if is_compacted else min(last, end)
 
         def read(side: LogSide) -> Iterable[Record]:
             if side == "source":
-                return records_between((row[0] for row in self._batches(saved.id, tp, begin, last)), begin, last)
+                return records_between((row[0] for row in self._batches(saved, tp, begin, last)), begin, last)
             stored = self._cluster.committed_records(tp, begin, end)
             return (each for each in stored if each.offset < last or not is_reservation(each))
 
-        return compare_records(read, end, is_compacted)[1]
+        found = compare_records(read, end, is_compacted)[1]
+        return [each for each in found if not any(gap.first <= each.offset < gap.end for gap in self._gaps.get(tp, ()))]
 
     def _compare_configs(self, topic: TopicToRestore) -> None:
         """Report the configs that an open topic lacks.
@@ -399,6 +417,7 @@ class Restorer:
         """Create the topics and fill them. `on_progress` is called with the number of offsets just covered."""
         existing, nodes = set(self._client.topics(internal=True)), len(self._client.nodes())
         self.check_cluster(refresh=False)
+        self._checks.has_begun = True
 
         def prepare(topic: TopicToRestore) -> None:
             saved = self._catalog.topics[topic.name]
@@ -483,14 +502,11 @@ class Restorer:
         end: Offset,
         on_progress: Callable[[int], object],
     ) -> None:
-        at = checked = self._resume_offset(saved, tp, first)
-        attempts = 0
-        for _batch in self._batches(saved.id, tp, first, min(at, end)):
-            pass  # the interrupted command did not report the corruption in this range
+        at, attempts = self._resume_offset(saved, tp, first), 0
         on_progress(max(0, min(at, end) - first))
         while at < end:
             try:
-                batches = self._batches(saved.id, tp, max(at, first), end)
+                batches = self._batches(saved, tp, max(at, first), end)
                 for data, request_end in group_into_requests(batches, at, end, lambda: self._is_link_fast):
                     began = monotonic()
                     self._cluster.restore_batches(tp, data)
@@ -510,15 +526,16 @@ class Restorer:
                     )
                     raise BackupFailed(f"{text}. Then rerun the command: it resumes where it stopped") from error
                 self._cluster.pause(RETRY_BACKOFF_S * attempts)
-                at = self._resume_offset(saved, tp, max(first, checked), is_retry=True)
+                at = self._resume_offset(saved, tp, max(first, at))
         if first:
             self._client.delete_records(*tp, first)
 
-    def _resume_offset(self, saved: CatalogTopic, tp: TopicPartition, first: Offset, is_retry: bool = False) -> Offset:
+    def _resume_offset(self, saved: CatalogTopic, tp: TopicPartition, first: Offset) -> Offset:
         """The end of a partition that is being filled. Its records from `first` on must be those of the backup.
+        The comparison reads them all, so it also checks the batches that an earlier command has copied.
 
         Below level 5, a change of the partition's members, as after the loss of a disk, takes an offset.
-        The record of that offset is named as missing.
+        An earlier restore may also have skipped records. Both are named as missing.
 
         :raises BackupFailed: the partition has other records, or keys that the backup no longer has.
         """
@@ -528,25 +545,29 @@ class Restorer:
             return at
         if low > first:
             raise BackupFailed(f"{tp} starts at offset {low}, and at {first} in this backup. {START_AGAIN_ADVICE}")
-        compares_all = not is_retry and "compact" in self._effective_config(saved, "cleanup.policy")
-        begin = first if compares_all else max(first, at - COMPARED_OFFSETS)
-        for offset, only_in in self._differences(saved, tp, begin, at) if begin < at else ():
+        differences = self._differences(saved, tp, first, at) if first < at else []
+        for offset, only_in in differences:
             if only_in != "source":
                 raise BackupFailed(
                     f"{tp} has a record at offset {offset} that this backup does not have. {START_AGAIN_ADVICE}"
                 )
-            why = "a replica change has used the offset; delete the topic, and restore it again"
-            self.missing[f"offset {offset} of {tp} ({why})"] = None
+        if differences:
+            offsets = (
+                f"offset{'s' * (len(differences) > 1)} {join_abridged([str(each[0]) for each in differences], ', ')}"
+            )
+            why = "an earlier restore or a replica change has left a gap; delete the topic, and restore it again"
+            self.missing[f"{offsets} of {tp} ({why})"] = None
         return at
 
     def _batches(
-        self, topic_id: str, tp: TopicPartition, at: Offset, end: Offset
+        self, saved: CatalogTopic, tp: TopicPartition, at: Offset, end: Offset
     ) -> Iterator[tuple[memoryview, Offset, Offset]]:
-        """The whole batches between two offsets, each with its first offset and its end."""
+        """The whole batches between two offsets, each with its first offset and its end. Each is checked."""
 
         def note_gap(gap: Gap) -> None:
             if gap.end <= at or gap.first >= end:
                 return
+            self._gaps.setdefault(tp, set()).add(gap)
             what = f"offsets {gap.first} to {gap.end - 1} of {tp} ({gap.why})"
             if gap.why != GIVEN_UP:
                 self.missing[what] = None
@@ -555,20 +576,26 @@ class Restorer:
 
         if at >= end:
             return
-        key = topic_id, tp.partition
+        key = saved.id, tp.partition
+        left_out = [offset for span in saved.left_out.get(str(tp.partition), ()) for offset in span]
         sources = merged(self._copied.get(key, ()), self._tier.objects(*key, self._ranges.get(key, ()), at))
         for batch, header in batches_between(self._store, sources, at, end, note_gap, self._downloads):
-            yield batch, header.base_offset, header.end_offset
+            if not bisect_right(left_out, header.base_offset) % 2:  # it is not between a range's two offsets
+                self._checks.check(tp, batch, header)
+                yield batch, header.base_offset, header.end_offset
 
     def finish(self, topics: list[TopicToRestore], is_whole: bool) -> None:
         """Restore all that refers to the filled topics, and open them. `is_whole`: no topics were named."""
         self.check_groups(topics, is_whole)
+        self.check_cluster()
+        filled = {topic.into for topic in topics} - self._opened - self._refused
+        self._checks.protect_foreign_ids(self._cluster, filled, self._saved_schemas, self._writer)
         if is_whole:
             self.groups()
             self.access()
         else:
             self.groups_of(topics)
-        self._protect_schema_ids(topics, with_mirrors=is_whole)
+        self._protect_schema_ids(SCHEMAS_TOPIC in filled, with_mirrors=is_whole)
         self.open(topics)
         if is_whole:
             self.mirrors()
@@ -578,48 +605,32 @@ class Restorer:
         self._mirrors.end_others([topic for topic in topics if topic.into not in self._refused], is_whole)
         self.reconcile_schedules()
 
-    def _protect_schema_ids(self, topics: list[TopicToRestore], with_mirrors: bool) -> None:
-        """Reserve the schema IDs that may have been given out after the backup, and name those that the newest records
-        need.
+    def _protect_schema_ids(self, is_filled: bool, with_mirrors: bool) -> None:
+        """Reserve the schema IDs that may have been given out after the backup, and name those that later uploads need.
 
+        :param is_filled: this restore has filled the registry.
         :param with_mirrors: the mirrors will be created again. A registry that one of them adopts must stay equal to
             its source.
         """
         self.check_cluster()
-        filled = [topic for topic in topics if topic.into not in self._opened | self._refused]
-        may_omit = self._catalog.selection or SCHEMAS_TOPIC in self._catalog.topics
-        if may_omit and self._cluster_id != self._catalog.cluster and all(t.into != SCHEMAS_TOPIC for t in topics):
-            with self._writer.unless_refused(ID_PROTECTION):
-                taken = protect_ids_without_registry(self._cluster, self._partitions(filled), self._saved_schemas)
-                self.missing |= dict.fromkeys(taken)
-        named = ids_in_newest_records(self._cluster, self._partitions(t for t in filled if t.name in self._extended))
-        is_filled = any(topic.into == SCHEMAS_TOPIC for topic in filled)
+        named = self._checks.later_schemas
         if not (is_filled or named) or (with_mirrors and self._mirrors.may_adopt(SCHEMAS_TOPIC)):
             return
         with self._writer.unless_refused(ID_PROTECTION):
             store = read_registry(self._client)
-            unknown = missing_schemas(named, store)
             if is_filled:  # before it opens, because clients may be waiting to register
                 tp = TopicPartition(SCHEMAS_TOPIC, 0)
                 batch = build_batch((*each, (), int(time() * 1000)) for each in reservations(store))
                 self._cluster.restore_batches(tp, bytes(batch_for_restore(batch, self._cluster.offsets([tp])[tp][1])))
-            elif unknown:
+            elif missing_schemas(named, store) and not self._checks.has_foreign_topics:
                 reserve_schema_ids(self._client)
-            if unknown:
-                why = "No other schema gets those; register them again in the registry's IMPORT mode"
-                ids = f"records from the tier seem to name the IDs {join_abridged(unknown, ', ')}"
-                self.missing[f"the schemas that no backup has ({ids}. {why})"] = None
-
-    def _partitions(self, topics: Iterable[TopicToRestore]) -> list[TopicPartition]:
-        """The partitions that these topics have in the cluster."""
-        saved = self._catalog.topics
-        return [TopicPartition(into, number) for name, into in topics for number in range(len(saved[name].partitions))]
+            self._checks.report_unknown_schemas(store, self._writer)
 
     def _saved_schemas(self) -> Iterator[Record]:
         """The records of the backup's registry, if it has one."""
         if (saved := self._catalog.topics.get(SCHEMAS_TOPIC)) is not None:
             span = saved.partitions[0]
-            batches = self._batches(saved.id, TopicPartition(SCHEMAS_TOPIC, 0), *span)
+            batches = self._batches(saved, TopicPartition(SCHEMAS_TOPIC, 0), *span)
             yield from records_between((row[0] for row in batches), *span)
 
     def open(self, topics: list[TopicToRestore]) -> None:

@@ -21,8 +21,9 @@ from nebula.errors.client import ClientError
 from nebula.model import Offset, TopicPartition
 from nebula.records.schedules import schedule_topic
 
-TRIES, STABLE_S = 5, 2.0
-"""Attempts, and the seconds for which each waits for the last stable offsets."""
+TRIES, STABLE_S, BACKOFF_S = 5, 15.0, 0.4
+"""Attempts, the seconds for which each waits for the last stable offsets, and those between them.
+Together they outlast the clients' default transaction timeout."""
 NO_DELIVERIES = 10**18
 """A serial number that no delivery follows."""
 
@@ -37,7 +38,7 @@ def consistent_offsets(cluster: ClusterAccess, target: str, partitions: Sequence
         try:
             return _attempt(cluster, target, partitions)
         except BackupFailed:
-            cluster.pause(STABLE_S / TRIES)
+            cluster.pause(BACKOFF_S)
     return _attempt(cluster, target, partitions)
 
 

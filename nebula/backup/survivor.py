@@ -3,7 +3,7 @@
 import os
 import re
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from glob import escape, glob
 
 from nebula.backup.catalog import Catalog
@@ -47,6 +47,7 @@ class Survivor:
         root = escape(os.path.dirname(all_files[0].directory))
         self.internal = [(tp, files) for tp, files in self.partitions if tp.topic in INTERNAL]
         """The node's replicas of the internal topics."""
+        self._has_undecodable = False
         for path in () if self.is_data_directory else glob(os.path.join(root, "*-__*")):
             with suppress(NotALog):
                 files = PartitionFiles.open(path)
@@ -55,12 +56,20 @@ class Survivor:
 
     @property
     def has_all_groups(self) -> bool:
-        """Whether the node has a replica of every partition that stores group positions."""
+        """Whether the node has a replica of every partition that stores group positions,
+        and `commits` and `share_positions` have decoded all their records."""
         known = self.state.topics.topics if self.state is not None else {}
         wanted = {
             (name, number) for name in GROUP_TOPICS if name in known for number in range(len(known[name].partitions))
         }
-        return wanted <= {tp for tp, _files in self.internal}
+        return wanted <= {tp for tp, _files in self.internal} and not self._has_undecodable
+
+    @contextmanager
+    def _decoding(self) -> Iterator[None]:
+        try:
+            yield
+        except DecodeError:
+            self._has_undecodable = True
 
     def _newest_values(self, topic: str) -> Iterator[tuple[bytes, bytes]]:
         """The last committed value of each key in an internal topic."""
@@ -76,7 +85,7 @@ class Survivor:
         """Committed offsets by partition and group. Left out: the unknown offset -1, and offsets in deleted topics."""
         commits: dict[TopicPartition, dict[str, StoredOffset]] = {}
         for key, value in self._newest_values(group_records.TOPIC):
-            with suppress(DecodeError):
+            with self._decoding():
                 if isinstance(offset_key := group_records.read_key(key), group_records.OffsetKey):
                     stored = group_records.read_offset(value)
                     has_topic_id = self.state is not None and stored.topic_id != group_records.NO_ID
@@ -91,7 +100,7 @@ class Survivor:
         """The positions of share groups, by partition and group."""
         positions: dict[TopicPartition, dict[str, ShareProgress]] = {}
         for key, value in self._newest_values(share_records.TOPIC):
-            with suppress(DecodeError):
+            with self._decoding():
                 share_key = share_records.read_key(key)
                 state = share_records.read_value(value)
                 if state.start != share_records.UNKNOWN and (topic := self._topic_name(share_key.topic_id)):

@@ -11,9 +11,8 @@ from typing import TYPE_CHECKING, Any
 
 from nebula.cluster.configs import FENCED, UNFINISHED, UNRECONCILED
 from nebula.cluster.mirrors import SOURCE_HAS_NO_FENCE, SOURCE_IS_SILENT
-from nebula.errors.client import ClientError
+from nebula.errors.client import ClientError, NoSuchTopic
 from nebula.errors.words import format_count, join_names, printable
-from nebula.model import TopicPartition
 from nebula.operations import mirrors
 from nebula.operations.errors import OperationFailed
 from nebula.operations.feedback import Feedback
@@ -76,7 +75,7 @@ def promote_mirror(
     for line in _promotion_report(client, name):
         feedback.note(printable(line))
     feedback.note(outcome)
-    _protect_foreign_schema_ids(client, mirror["partitions"], feedback)
+    _protect_foreign_schema_ids(client, mirror, feedback)
     if now:
         _note_lagging_topics(mirror, feedback)
     _note_paused_schedules(client, mirror, feedback)
@@ -125,7 +124,7 @@ def _promoted_targets(client: NebulaClient, mirror: MirrorStatus) -> list[str]:
 
 def _job_topics(client: NebulaClient, name: str) -> list[str]:
     """The topics whose retries a topic holds. A mirror of one of them copies it too."""
-    with suppress(ClientError):
+    with suppress(NoSuchTopic):
         if name.startswith(RETRY_PREFIX) and (config := client.topic_configs(name).get(TOPICS_CONFIG)) and config.value:
             return config.value.split(",")
     return []
@@ -167,18 +166,25 @@ def _reserve_schema_ids(
             reserve_schema_ids(client)
 
 
-def _protect_foreign_schema_ids(
-    client: NebulaClient, partitions: Sequence[MirroredPartitionStatus], feedback: Feedback
-) -> None:
-    """If the registry is not among these partitions, skip the source's IDs if their records name unknown schemas."""
+def _protect_foreign_schema_ids(client: NebulaClient, mirror: MirrorStatus, feedback: Feedback) -> None:
+    """Skip the source's IDs if the mirror has not copied its registry, unless the source has none.
+
+    No record is examined, because a failover cannot wait until all are read.
+    """
     from nebula.backup.cluster_access import ClusterAccess
-    from nebula.backup.schema_ids import protect_ids_without_registry
+    from nebula.backup.schema_ids import read_registry, reserve_in_open_registry
     from nebula.schemas.store import SCHEMAS_TOPIC
 
-    if all(row["topic"] != SCHEMAS_TOPIC for row in partitions):
-        copied = [TopicPartition(row["topic"], row["partition"]) for row in partitions if row["end"] is not None]
-        with _warning_of_reused_ids(feedback):
-            protect_ids_without_registry(ClusterAccess(client), copied, tuple)
+    if not mirror["partitions"] or any(row["topic"] == SCHEMAS_TOPIC for row in mirror["partitions"]):
+        return
+    with _warning_of_reused_ids(feedback):
+        if SCHEMAS_TOPIC in client.topics() or not re.fullmatch(mirror["topics"], SCHEMAS_TOPIC):
+            reserve_in_open_registry(ClusterAccess(client))
+            if any(read_registry(client).everything()):
+                feedback.note(
+                    "not verified: that the schema IDs in the copied records mean the same here, because this mirror "
+                    f"has not copied {SCHEMAS_TOPIC}"
+                )
 
 
 @contextmanager
@@ -203,10 +209,12 @@ def _await_nodes(client: NebulaClient, topics: Iterable[str], feedback: Feedback
             target = target_of(topic)
             failures.append(f"the schedules of {target} so far. The nodes go on; see `nebula schedule status {target}`")
         elif text:
-            with suppress(ValueError, KeyError, TypeError):  # anyone who may alter the topic can set the config
+            try:
                 failures += map(str, json.loads(text)["failures"])
                 for note in json.loads(text)["notes"]:
                     feedback.note(printable(str(note)))
+            except ValueError, KeyError, TypeError:  # anyone who may alter the topic can set the config
+                feedback.note(f"not verified: the schedules of {target_of(topic)}, whose result cannot be read")
     if failures:
         raise OperationFailed(printable(f"not reconciled: {'; '.join(failures)}"))
 

@@ -84,11 +84,11 @@ class MemoryLog:
         for letter in letters:
             self.append(build_batch([(letter.encode(), letter.encode(), headers, time_ms)], **options))
 
-    def finish(self, producer, committed=True):
+    def finish(self, producer, committed=True, epoch=0):
         first = self.open.pop(producer)
         if not committed:
             self.aborted.append((self.end, {"producer_id": producer, "first_offset": first}))
-        self.append(end_batch(producer, 0, TransactionEnd(committed, 0), NOW_MS))
+        self.append(end_batch(producer, epoch, TransactionEnd(committed, 0), NOW_MS))
 
     def compact(self, offset):
         self.batches[offset] = filler_batch(offset, offset + 1, self.epoch)
@@ -106,6 +106,8 @@ class MemoryCluster(ClusterAccess):
         self.known, self.members = {}, [Node(1, "127.0.0.1", 1)]
         self.cluster_configs, self.of_nodes, self.of_groups = {}, defaultdict(dict), defaultdict(dict)
         self.committed, self.shares = {}, {}
+        self.states = {}
+        """By producer, the state of its transaction if that is not Ongoing; None if it is not listed."""
         self.credentials, self.rules, self.limits, self.orders = [], [], [], []
         self.reports = {"levels": {"finalized": NEWEST}, "credentials": self.credentials}
 
@@ -138,6 +140,9 @@ class MemoryCluster(ClusterAccess):
     def high_watermarks(self, partitions):
         return {tp: self.log(*tp).end for tp in partitions}
 
+    def transaction_states(self, producers):
+        return {each: {self.states.get(each, "Ongoing")} for each in producers if self.states.get(each, True)}
+
     def offsets_at(self, topic, _time_ms):
         return {number: log.start for number, log in enumerate(self.topic(topic).logs)}
 
@@ -162,6 +167,9 @@ class MemoryCluster(ClusterAccess):
                 raise OutOfOrderSequence("the offset is taken")
             log.end = ~header.base_offset
             log.append(bytearray(batches[at : at + header.size]))
+
+    def all_groups(self):
+        return self.groups()
 
     def stored_offsets(self, group):
         return dict(self.committed.get(group, {}))

@@ -1,13 +1,16 @@
 """Backups of a broker that has open transactions."""
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
-from itertools import islice
+from threading import Event
 
-from nebula.backup import making as making_module
+import confluent_kafka
+
 from nebula.backup import transaction_cut
-from nebula.backup.catalog_state import CatalogState
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.errors.client import TimedOut
+from nebula.testing import Broker
+from nebula.testing.processes import eventually
 from tests.backup.test_backup import BackupCase, back_up, records, restore
 
 TIER = "gate"
@@ -18,7 +21,6 @@ class OpenTransactionTests(BackupCase):
 
     def setUp(self):
         super().setUp()
-        self.patch(transaction_cut, "MARKERS_S", 0.2)
         self.client.create_topic("out", 2, 1)
         self.open = self.enterContext(ExitStack())
         first, self.second = (self.old.client(transactional_id=name) for name in "ab")
@@ -45,7 +47,7 @@ class OpenTransactionTests(BackupCase):
         self.patch(ClusterAccess, "offsets_when_stable", commit_during_the_long_wait)
         self.assertEqual(back_up(self.client, self.place).catalog.incomplete, [])
         restore(self.other, self.place)
-        self.assertEqual(sorted(records(self.other, "out")), [(0, 0), (0, 1), (1, 0)])
+        self.assertEqual(sorted(records(self.other, "out")), [(0, 1), (1, 0)])  # the first one committed after the cut
 
     def test_it_stays_open(self):
         """Broken: such a backup was reported as complete."""
@@ -75,33 +77,61 @@ class OpenTransactionTests(BackupCase):
         self.assertEqual(what, "a check that it has all records of committed transactions (no response)")
 
 
-class CommitDuringBackupTests(BackupCase):
-    """Transactions commit between the reading of the groups and that of the end offsets."""
+class BusyApplicationTests(BackupCase):
+    """Two workers copy records, one in each transaction, from their own inputs to the same partitions.
+    One has an epoch for each transaction, and the other uses the older protocol."""
 
-    def back_up(self, count):
-        self.client.create_topic("out", 1, 1)
-        self.client.create_topic("in", 1, 1)
-        self.client.publish_many("in", [(None, "input")] * 9)
-        writer, read, numbers = self.old.client(transactional_id="a"), CatalogState.read_positions, iter(range(count))
+    INPUT = tuple(b"%d" % number for number in range(20_000))
 
-        def read_and_commit(reader, topics):
-            read(reader, topics)
-            for number in islice(numbers, 1):
-                with writer.transaction():
-                    writer.publish("out", None, "output")
-                self.client.reset_group("g", "in", number + 1)
+    def copy_with_nebula(self, stopped):
+        client = self.old.client(transactional_id="nebula")
+        with client.consume("nebula", group="nebula") as source:
+            while not stopped.is_set():
+                batch = source.poll(timeout=1, max_records=1)
+                with client.transaction(source):
+                    for record in batch:
+                        for partition in (0, 1):
+                            client.publish_later("out", "nebula", record.value, partition=partition)
 
-        self.patch(CatalogState, "read_positions", read_and_commit)
-        return back_up(self.client, self.place)
-
-    def test_the_groups_are_read_again(self):
-        """If this failed, a backup would have output without the offsets of its input, which a restore repeats."""
-        making = self.back_up(2)
-        ends = making.catalog.topics["out"].partitions
-        self.assertEqual((making.notes, making.catalog.groups["g"][0].offset, ends), ([], 2, [(0, 4)]))
+    def copy_with_librdkafka(self, stopped):
+        settings = {"bootstrap.servers": self.old.bootstrap}
+        producer = confluent_kafka.Producer(settings | {"transactional.id": "rdkafka", "linger.ms": 0})
+        consumer = confluent_kafka.Consumer(settings | {"group.id": "rdkafka"})
+        self.addCleanup(consumer.close)
+        producer.init_transactions()
+        for after, value in enumerate(self.INPUT, 1):
+            producer.begin_transaction()
+            for partition in (0, 1):
+                producer.produce("out", value, "rdkafka", partition)
+            offsets = [confluent_kafka.TopicPartition("rdkafka", 0, after)]
+            producer.send_offsets_to_transaction(offsets, consumer.consumer_group_metadata())
+            producer.commit_transaction()
+            if stopped.is_set():
+                return
 
     def test_they_never_pause(self):
-        """If this failed, such a backup would not end, or would count as complete with a divided transaction."""
-        self.patch(making_module, "MAX_CUTS", 2)
-        ((topic, what),) = self.back_up(9).catalog.incomplete
-        self.assertEqual((topic, "--partial-transactions" in what), ("out", True))
+        """If this failed, each backup beside such an application would fail, or would divide its transactions."""
+        workers = {"nebula": self.copy_with_nebula, "rdkafka": self.copy_with_librdkafka}
+        self.client.create_topic("out", 2, 1)
+        for name in workers:
+            self.client.create_topic(name, 1, 1)
+            self.client.publish_many(name, [(None, value) for value in self.INPUT])
+        pool, stopped = self.enterContext(ThreadPoolExecutor()), Event()
+        with ExitStack() as stack:
+            for work in workers.values():
+                stack.callback(pool.submit(work, stopped).result)
+            stack.callback(stopped.set)
+            eventually(
+                "both commit",
+                lambda: {row[0] for row in records(self.client, "out").values()} >= {b"nebula", b"rdkafka"},
+            )
+            for _ in range(3):
+                self.assertEqual(back_up(self.client, self.place).catalog.incomplete, [])
+                with Broker() as new:
+                    restore(other := new.client(), self.place)
+                    for name in workers:
+                        (at,) = other.group_offsets(name).values()
+                        for partition in (0, 1):
+                            output = other.consume("out", partition, until_end=True)
+                            values = tuple(each.value for each in output if each.key == name.encode())
+                            self.assertEqual(values, self.INPUT[:at])

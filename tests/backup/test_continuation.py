@@ -268,14 +268,12 @@ class CompactionTests(MemoryCase):
         """If this failed, a backup would have no value of a key that the topic always had."""
         for times in (1, 2, 4):
             self.setUp()
-            self.patch(making, "SHORT_ROUND_S", 0)
             self.overtake(times)
             self.back_up()
             self.assertEqual(self.restored(), "abc" + "." * times + "d")
 
     def test_the_end_is_never_reached(self):
         """If this failed, a backup that may lack keys would count as complete."""
-        self.patch(making, "SHORT_ROUND_S", 0)
         self.overtake(1000)
         self.back_up(incomplete=["any keys that t-0 compacted"])
 

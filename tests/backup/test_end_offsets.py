@@ -2,15 +2,20 @@
 
 from functools import partial
 
+from nebula.backup import transaction_cut
+from nebula.backup.catalog import Catalog
 from nebula.backup.cluster_access import StoredOffset
 from nebula.backup.schedule_cut import NO_DELIVERIES
-from nebula.backup.transaction_cut import MARKERS_S, OPEN_S, after_committed, topics_with_commits
+from nebula.backup.transaction_cut import OPEN_S
+from nebula.backup.transaction_history import MARKERS_S
+from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
 from nebula.errors.client import (
     NotAuthorised,
     TimedOut,
 )
-from nebula.model import TopicPartition
+from nebula.records.schedules import DELIVERY_ID
 from tests.backup.memory_cluster import COMPACTED, T0, T1, MemoryCase, before
+from tests.backup.test_transaction_cut import write_offset
 
 TIER = "quick"
 
@@ -27,12 +32,11 @@ class TransactionTests(MemoryCase):
         self.log.finish(2, committed=False)
         self.log.write("", producer=2)
         self.log.finish(2)  # its records are in other partitions
-        self.assertEqual(after_committed(self.old, [T0]), ({T0: (0, 5)}, [], []))
-        self.assertAlmostEqual(self.old.paused_s, MARKERS_S)
+        self.assertEqual((self.back_up().catalog.records, self.old.paused_s), (5, 0))
         self.log.write("h", producer=2)
         self.log.finish(2)
         self.back_up(incomplete=["'t', 'committed transactions in t-0 from offset 5 on"])
-        self.assertAlmostEqual(self.old.paused_s, 2 * MARKERS_S + OPEN_S)
+        self.assertAlmostEqual(self.old.paused_s, OPEN_S)
         self.assertEqual(self.restored(missing=["committed transactions"]), "abcde")
 
     def test_the_open_transaction_ends(self):
@@ -42,7 +46,7 @@ class TransactionTests(MemoryCase):
         self.log.finish(2)
         before(self.old, "pause", partial(self.log.finish, 1, False), lambda _: self.old.paused_s > 10, times=1)
         self.back_up()
-        self.assertEqual((self.restored(), self.verify(), round(self.old.paused_s)), ("abcd.f..", 5, 10))
+        self.assertEqual((self.restored(), self.verify(), round(self.old.paused_s)), ("abcd.f.", 5, 10))
 
     def test_plain_records_behind_it(self):
         """If this failed, neither the backup nor its restore would say that acknowledged records are lacking."""
@@ -51,32 +55,129 @@ class TransactionTests(MemoryCase):
         self.back_up(incomplete=["acknowledged records behind"])
         self.restore(missing=["acknowledged records behind"])
 
-    def process_one(self):
-        self.log.write("x", producer=1)
-        self.log.finish(1)
+    def process_one(self, producer=1):
+        """Commit a record, and the offset after it."""
+        self.log.write("x", producer)
+        write_offset(self.old.log(OFFSETS_TOPIC), producer, "g", T0, self.log.end)
         self.old.commit("g", {T0: StoredOffset(self.log.end, "")})
+        for log in self.log, self.old.log(OFFSETS_TOPIC):
+            log.finish(producer)
 
     def test_commits_after_the_groups_were_read(self):
-        """If this failed, a backup would have a transaction's records without its offsets, and not say so."""
+        """If this failed, a backup would have a transaction's records without its offsets."""
+        self.old.create_topic(OFFSETS_TOPIC)
         before(self.old, "high_watermarks", self.process_one, times=2)
         catalog = self.back_up().catalog
-        self.assertEqual((catalog.groups["g"][0].offset, catalog.records), (8, 8))
-        before(self.old, "high_watermarks", self.process_one)
-        self.back_up(incomplete=["the last transactions in t "])
-        self.restore(missing=["the last transactions in t "], notes=None)
-        self.back_up(notes=["transactions kept committing in t,"], partial_transactions=True)
-        before(self.old, "fetch_uncommitted", TimedOut())
-        self.back_up(incomplete=["the last transactions in t "])
+        self.assertEqual((catalog.groups["g"][0].offset, catalog.records), (7, 8))
 
-    def test_which_markers_count(self):
-        """If this failed, aborts, deliveries or commits outside the range would make a backup inexact."""
-        own, tp = self.old.create_topic(OWN), TopicPartition(OWN, 0)
-        for log, producer, committed in (self.log, 1, False), (self.log, 2, True), (own, 2, True), (self.log, 3, True):
-            log.write("x", producer)
-            log.finish(producer, committed)
-        for first, end, topics in (4, 9, []), (9, 10, ["t"]), (10, 10, []):
-            spans = {T0: (0, first), tp: (0, 0)}, {T0: (0, end), tp: (0, 2)}
-            self.assertEqual(topics_with_commits(self.old, *spans, [OWN]), topics)
+    def test_offsets_that_may_not_be_read(self):
+        """If this failed, a backup would have a transaction's records without its offsets, and not say so."""
+        self.old.create_topic(OFFSETS_TOPIC)
+        for method, is_offsets in ("partition_count", OFFSETS_TOPIC.__eq__), ("fetch_uncommitted", T0.__ne__):
+            before(self.old, method, NotAuthorised(), lambda first, *_, is_offsets=is_offsets: is_offsets(first))
+            before(self.old, "all_groups", self.process_one, times=2)
+            self.assertEqual(self.back_up().catalog.groups["g"][0].offset, self.log.end - 1)
+            before(self.old, "all_groups", self.process_one)
+            self.back_up(incomplete=[f"the last transactions in t .*`read` on the topic {OFFSETS_TOPIC}"])
+            self.restore(missing=["the last transactions in t "], notes=None, keep_closed=True)
+            self.back_up(notes=["transactions kept committing in t,"], partial_transactions=True)
+            del self.old.all_groups
+            delattr(self.old, method)
+
+    def test_an_earlier_commit_of_the_same_offset(self):
+        """If this failed, a group's offset would pass input whose output, by another worker, is left out."""
+        offsets = self.old.create_topic(OFFSETS_TOPIC)
+        self.log.write("x", producer=2)
+
+        def commit_both():
+            for producer in 1, 2:
+                self.log.write(str(producer), producer)
+                write_offset(offsets, producer, "g", T0, producer)
+                for log in self.log, offsets:
+                    log.finish(producer)
+
+        before(self.old, "transaction_states", commit_both, times=1)
+        self.back_up()
+        self.assertEqual((self.restored(), self.new.committed["g"][T0].offset), ("abcdx1.2.", 2))
+
+    def test_a_later_epoch_is_seen_before_a_part(self):
+        """If this failed, a transaction would lack its part in a partition that was read just before the others."""
+        self.old.add_partitions("t", 2)
+        self.log.write("x", producer=1)
+        current = self.old.high_watermarks
+
+        def commit_twice():
+            self.old.log(*T1).write("y", producer=1)
+            for log in self.log, self.old.log(*T1):
+                log.finish(1, epoch=1)
+            self.log.write("z", producer=1)
+            self.log.finish(1, epoch=2)
+            self.old.high_watermarks = with_an_old_t1
+
+        def with_an_old_t1(partitions):
+            if T1 not in partitions:
+                return current(partitions)
+            del self.old.high_watermarks
+            return current(partitions) | {T1: 0}
+
+        before(self.old, "transaction_states", commit_twice, times=1)
+        self.back_up()
+        self.assertEqual((self.restored(), self.new.text(*T1)), ("abcdx.", "y."))
+
+    def test_no_boundary(self):
+        """If this failed, a backup would search for ever, or would be complete without a cut."""
+        self.patch(transaction_cut, "OPEN_S", 1)
+        self.log.write("x", producer=1)
+        self.old.states[1] = "PrepareCommit"
+        self.back_up(incomplete=["the last transactions in t .*`describe` on their transactional IDs"])
+
+    def test_an_open_transaction_that_is_not_listed(self):
+        """If this failed, a user without that permission would get no backup, or would not learn of the assumption."""
+        self.log.write("x", producer=1)
+        self.old.states[1] = None
+        self.back_up(notes=["not verified: that the open transaction in t "])
+        self.assertEqual(round(self.old.paused_s), MARKERS_S)
+
+    def test_overlapping_transactions(self):
+        """If this failed, a restore would have a transaction that committed after its restore point, the next restore
+        point would lack it, or an earlier release would ignore that it is left out."""
+        self.log.write("e", producer=1)
+        self.log.write("f", producer=2)
+        self.log.finish(2)
+        self.log.write("g", producer=1)
+        before(self.old, "offsets_when_stable", partial(self.log.finish, 1), times=1)
+        catalog = self.back_up().catalog
+        self.assertEqual((self.restored(), Catalog.decode(catalog.encode())), ("abcd.f.", catalog))
+        self.assertIn(b'"form": 4', catalog.encode())
+        self.old.available_offsets = lambda _partitions: {}
+        self.back_up(incomplete=["no leader"])
+        self.assertEqual(self.restored(missing=["no leader"]), "abcd.f.")
+        self.assertEqual(self.restored(keep_closed=True, missing=["no leader"]), "abcd")
+        del self.old.available_offsets
+        self.assertNotIn(b"left_out", self.back_up().catalog.encode())
+        self.restore()
+        self.assertEqual(self.new.text(), "abcdef.g.")
+
+    def test_deliveries_need_no_cut(self):
+        """If this failed, the deliveries of schedules, which have a cut of their own, would delay a backup."""
+        self.log.write("x", producer=1, headers=[(DELIVERY_ID, b"1")])
+        self.old.states[1] = "PrepareCommit"
+        self.assertEqual((self.back_up().catalog.records, self.old.paused_s), (4, 0))
+
+    def test_compaction_overtakes_the_cut(self):
+        """If this failed, a backup that reads on to replace compacted records would divide transactions silently."""
+        self.old.set_configs("t", COMPACTED)
+
+        def replace_the_last_record():
+            last = self.log.end - 2
+            self.log.write("x", producer=1)
+            self.log.finish(1)
+            self.log.compact(last)
+
+        self.log.write("xx")
+        before(self.old, "plan_fetches", replace_the_last_record)
+        before(self.old, "all_groups", partial(self.log.write, "xx"))
+        self.back_up(incomplete=["later transactions have replaced them"])
 
     def test_a_check_that_fails(self):
         """If this failed, an unchecked backup would count as complete."""
@@ -90,6 +191,8 @@ class TransactionTests(MemoryCase):
         for tp in (T0, T1):
             self.old.log(*tp).write("x", producer=1)
         self.log.finish(1)
+        self.old.states[1] = "PrepareCommit"
+        before(self.old, "pause", self.old.states.clear)
         before(self.old, "pause", partial(self.old.log(*T1).finish, 1), times=1)
         self.back_up()
         self.assertEqual((self.restored(), self.new.text(*T1)), ("abcdx.", "x."))

@@ -210,7 +210,7 @@ class PartialTests(SynchronousTestCase):
         ClusterAccess(self.other).restore_batches(DEAD, bytes(batch_for_restore(filler_batch(0, 2, 0), 0)))
         ran = self.restore()
         self.assertEqual(ran.code, 1)
-        self.assertIn("offset 1 of orders-0 (a replica change has used the offset", ran.err)
+        self.assertIn("offsets 0, 1 of orders-0 (an earlier restore or a replica change has left a gap", ran.err)
         wanted = {place: record for place, record in records(self.client, "orders").items() if place >= (0, 2)}
         self.assertEqual(records(self.other, "orders"), wanted)
 

@@ -1,18 +1,21 @@
 """Restores of topics: their records and configs, reruns, and what must not be overwritten."""
 
 from functools import partial
+from random import Random
 
-from nebula.backup import making, restoring
+from nebula.backup import making
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.cluster_access import StoredOffset
 from nebula.backup.making import TIERED
 from nebula.backup.restore_notes import restore_notes
+from nebula.backup.restore_points import prune, stored_restore_points
 from nebula.backup.restoring import CONFIGS_WHILE_FILLING, Restorer, TopicToRestore
-from nebula.backup.schema_ids import is_reservation
+from nebula.backup.schema_ids import is_reservation, schemas_in_batch
 from nebula.client import Node
 from nebula.client.core.administration.acls import Acl
 from nebula.cluster.config_edits import GRACE_PERIOD
 from nebula.cluster.configs import FENCED, RESTORING
+from nebula.cluster.equality import named_schemas
 from nebula.errors.client import (
     InvalidConfig,
     NotAuthorised,
@@ -21,7 +24,8 @@ from nebula.errors.client import (
     TimedOut,
 )
 from nebula.model import TopicPartition
-from nebula.records.record import build_batch
+from nebula.records.batch import read_header
+from nebula.records.record import build_batch, read_records
 from tests.backup.memory_cluster import COMPACTED, NOW_MS, T0, T1, MemoryCase, MemoryCluster, before
 from tests.backup.test_registry_merge import schema
 
@@ -64,7 +68,6 @@ class FillingTests(MemoryCase):
     def test_a_rerun_repeats_what_is_missing(self):
         """If this failed, the second run of a restore would report success despite a missing chunk."""
         self.patch(making, "CHUNK_BYTES", 1)
-        self.patch(restoring, "COMPARED_OFFSETS", 1)
         self.back_up()
         self.bucket.delete(self.chunks()[:1])
         self.assertRaisesRegex(BackupFailed, "lacks offsets 0 to 1", self.verify)
@@ -174,7 +177,6 @@ class FillingTests(MemoryCase):
 class RerunTests(MemoryCase):
     def test_closed_topics_that_differ(self):
         """If this failed, a restore would continue a topic that is no copy of the backup's."""
-        self.patch(restoring, "COMPARED_OFFSETS", 1)
         self.old.set_configs("t", COMPACTED)
         self.back_up()
         for letters, start, partitions, configs, reason in (
@@ -188,6 +190,25 @@ class RerunTests(MemoryCase):
             self.new.create_topic("t", partitions, configs=CONFIGS_WHILE_FILLING | configs).write(letters)
             self.new.log().start = start
             self.assertRaisesRegex(BackupFailed, reason, self.restore)
+
+    def test_a_difference_far_from_the_end(self):
+        """If this failed, a topic that only ends like the backup's would be continued, or pass for a restored one."""
+        self.old.create_topic("u")
+        self.log.write(150 * "x")
+        self.back_up()
+        self.new.create_topic("u", configs=CONFIGS_WHILE_FILLING)
+        self.new.create_topic("t", configs=CONFIGS_WHILE_FILLING).write("a?cd" + 150 * "x")
+        self.assertRaisesRegex(BackupFailed, "a record at offset 1 ", self.restore)
+        self.new.topic().configs.clear()
+        self.assertRaisesRegex(BackupFailed, "already has a topic 't'", self.restore)
+
+    def test_the_backup_has_lost_what_was_copied(self):
+        """If this failed, a standby could not be opened after the loss of a file whose records it has."""
+        self.back_up()
+        self.restore(keep_closed=True)
+        self.bucket.delete(self.chunks())
+        self.restore(missing=["offsets 0 to 3"])
+        self.assertEqual((self.new.text(), self.new.own_configs("t")), ("abcd", {}))
 
     def test_a_newer_backup(self):
         """If this failed, a standby would keep outdated configs, lose the operator's, or lack new partitions."""
@@ -347,6 +368,35 @@ class DefaultTests(MemoryCase):
         self.assertEqual(self.new.defaults(), {GRACE_PERIOD.name: "1000"})
 
 
+class IncompletePointTests(MemoryCase):
+    def fail_to_back_up(self):
+        self.old.set_configs("t", {RESTORING: "true"})
+        return self.back_up(incomplete=["topic t"]).catalog.made
+
+    def test_the_newest_complete_one_stays(self):
+        """If this failed, failing backups would delete the last copy of a topic, or --keep would delete nothing."""
+        self.back_up()
+        complete = self.back_up().catalog.made
+        for _ in range(3):
+            incomplete = self.fail_to_back_up()
+            prune(self.place, 1)
+            self.assertEqual(stored_restore_points(self.place), [complete, incomplete])
+        self.restore("t", notes=[f"{incomplete} is not used, because it is incomplete"])
+        self.assertEqual(self.new.text(), "abcd")
+        self.assertRaisesRegex(BackupFailed, "has no topic 't'", self.restore, "t", restore_point=incomplete)
+        self.old.topic().configs.clear()
+        complete = self.back_up().catalog.made
+        prune(self.place, 1)
+        self.assertEqual(stored_restore_points(self.place), [complete])
+
+    def test_a_selection_does_not_replace_it(self):
+        """If this failed, a complete backup of one topic would end the protection of the whole cluster's."""
+        self.old.create_topic("u")
+        made = [self.back_up().catalog.made, self.fail_to_back_up(), self.back_up(["u"]).catalog.made]
+        prune(self.place, 1)
+        self.assertEqual(stored_restore_points(self.place), made)
+
+
 class NoteTests(MemoryCase):
     def test_differences_from_the_original(self):
         """If this failed, a user would not learn of lacking schemas, topics or replicas."""
@@ -366,7 +416,7 @@ class NoteTests(MemoryCase):
 
 
 class OmittedSchemaTests(MemoryCase):
-    """The last record of "u" names the schema with the ID 1, and the restore leaves out the registry."""
+    """The first record of "u" names the schema with the ID 1, and the restore leaves out the registry."""
 
     def setUp(self):
         super().setUp()
@@ -374,9 +424,9 @@ class OmittedSchemaTests(MemoryCase):
         self.old.create_topic("u")
         self.old.publish_later("u", None, b"\0\0\0\0\1value")
 
-    def register(self, cluster, text):
+    def register(self, cluster, text, subject="a"):
         cluster.create_topic("_schemas", configs=COMPACTED)
-        cluster.publish_later("_schemas", *schema("a", 1, text)[2:4])
+        cluster.publish_later("_schemas", *schema(subject, 1, text)[2:4])
 
     def reservations(self):
         return list(map(is_reservation, self.new.consume("_schemas")))
@@ -396,13 +446,41 @@ class OmittedSchemaTests(MemoryCase):
         self.assertEqual(self.reservations(), [True])
 
     def test_the_cluster_has_the_id(self):
-        """If this failed, a restore whose records decode wrongly would succeed, or one with equal schemas fail."""
+        """If this failed, topics whose records decode wrongly would be opened, or equal schemas would be refused."""
+        self.old.log("u").write(200 * "x")
+        self.old.commit("g", {TopicPartition("u", 0): StoredOffset(1, "")})
         self.back_up()
-        for text, missing in ('"int"', []), ('"long"', ["schemas with the IDs 1 "]):
-            self.new = MemoryCluster("new")
-            self.register(self.new, text)
-            self.restore("u", notes=None, missing=missing)
-            self.assertEqual(self.reservations(), [False])
+        self.register(self.new, '"int"')
+        self.restore("u", notes=None)
+        self.new = MemoryCluster("new")
+        self.register(self.new, '"long"')
+        for _ in range(2):  # the second run copies nothing
+            self.assertRaisesRegex(BackupFailed, "stay closed.* schemas with the IDs 1 ", self.restore, "u")
+            self.assertEqual((self.new.own_configs("u")[RESTORING], self.new.committed), ("true", {}))
+        self.restore("u", ignore_schema_ids=True, notes=["without -t _schemas", "not restored: .* IDs 1 "])
+        self.assertEqual((self.new.own_configs("u"), self.reservations()), ({}, [False]))
+
+    def test_the_source_s_schema_is_unknown(self):
+        """If this failed, a backup without the registry would be decoded with any schema that has its ID."""
+        self.back_up(["u"])
+        self.register(self.new, '"long"', "rooms-value")
+        self.assertRaisesRegex(BackupFailed, "stay closed.* schemas with the IDs 1 ", self.restore)
+        self.new = MemoryCluster("new")
+        self.register(self.new, '"long"', "u-value")
+        self.restore(notes=["created with -t", "not verified: that the schemas with the IDs 1 "])
+
+    def test_every_record_of_a_batch_is_examined(self):
+        """If this failed, the fast search would miss an ID, or find one that no record names."""
+        random, guid = Random(1), ("__value_schema_id", b"\1" + bytes(range(16)))
+        cells = [None, b"", b"\0", b"\0\0\0\1", b"text", b"a\0\0\0\0\1", bytes(8)]
+
+        def cell():
+            return b"\0" + random.randbytes(random.randint(4, 6)) if random.random() < 0.1 else random.choice(cells)
+
+        for _ in range(300):
+            rows = [(cell(), cell(), [guid] * (random.random() < 0.05), NOW_MS) for _ in range(random.randint(1, 6))]
+            batch = build_batch(rows, codec=random.randint(0, 1))
+            self.assertEqual(schemas_in_batch(batch, read_header(batch)), named_schemas(read_records(batch)))
 
     def test_a_registry_that_is_being_restored(self):
         """If this failed, the restore would wait to write to a closed topic."""

@@ -5,7 +5,7 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.backup import making
+from nebula.backup import end_offsets, making
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.places import place_at
 from nebula.backup.schedule_reconciliation import reconcile
@@ -57,7 +57,7 @@ class RestoreCase(SynchronousTestCase):
 
     def backup_with(self, spans):
         path = str(folder(self) / "kept")
-        with mock.patch.object(making, "consistent_offsets", return_value=spans):
+        with mock.patch.object(end_offsets, "consistent_offsets", return_value=spans):
             back_up(self.client, place_at(path), ["jobs"])
         return path
 

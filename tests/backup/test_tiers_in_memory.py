@@ -188,6 +188,53 @@ class ReferenceTests(TieredCase):
         self.assertRaisesRegex(BackupFailed, r"output\. Add --partial-transactions", self.restored, tier_only=True)
         self.assertEqual(self.restored(tier_only=True, partial_transactions=True, notes=None), "abcdefghx.")
 
+    def test_a_transaction_in_any_object(self):
+        """If this failed, a transaction among many objects would be restored without its offsets, also by a rerun."""
+        for position in 0, 20, 39:
+            self.setUp()
+            for number in range(40):
+                first = self.log.end
+                self.log.write("x", producer=1 if number == position else None)
+                if number == position:
+                    self.log.finish(1)
+                self.upload(first if number else 6, self.log.end)
+            self.describe(uploaded=self.log.end)
+            for _ in range(2):
+                self.assertRaisesRegex(BackupFailed, "stay closed.* transactions of t ", self.restore, tier_only=True)
+                self.assertEqual(self.new.own_configs("t")[RESTORING], "true")
+        self.restore(tier_only=True, keep_closed=True, partial_transactions=True, notes=None)
+        self.assertRaisesRegex(BackupFailed, "stay closed", self.restore, tier_only=True)
+        self.restore(
+            tier_only=True,
+            dry_run=True,
+            notes=[NO_BACKUP, UNKNOWN_END, "whether t has transactions"],
+            missing=["no tier"],
+        )
+
+    def test_the_transactions_at_the_backup_s_end(self):
+        """If this failed, the backup's own last transaction would be refused, or the first later one accepted."""
+        self.log.write("x", producer=1)
+        self.log.finish(1)
+        self.old.offsets_when_stable = lambda *_arguments: {T0: (0, 9)}
+        self.upload(6, 9)
+        self.back_up()
+        self.upload(9, 10)
+        self.assertEqual(self.restored(notes=None), "abcdefghx.")
+        del self.old.offsets_when_stable
+        self.back_up()
+        self.commit_and_upload()
+        self.assertRaisesRegex(BackupFailed, "nothing is restored", self.restored)
+
+    def test_uploads_of_a_transaction_that_is_left_out(self):
+        """If this failed, a restore of all uploads would lack records, or one of the backup alone would have them."""
+        self.log.write("x", producer=1)
+        self.log.write("i")
+        before(self.old, "offsets_when_stable", partial(self.log.finish, 1))
+        self.back_up()
+        self.upload(6, 11)
+        self.assertEqual(self.restored(notes=None), "abcdefgh.i.")
+        self.assertEqual(self.restored(notes=None, partial_transactions=True), "abcdefghxi.")
+
     def test_transactions_that_no_position_contradicts(self):
         """If this failed, a copy, or a deleted topic whose writers have gone on, could not get all its records."""
         self.back_up()
@@ -196,6 +243,9 @@ class ReferenceTests(TieredCase):
         for topic in "t", "t=copy":
             self.restore(topic, notes=None)
         self.assertEqual([self.new.text(name, 0) for name in ("t", "copy")], ["abcdefghx."] * 2)
+        self.new = MemoryCluster("new")
+        self.restore("t=copy", notes=None)
+        self.assertEqual(self.new.text("copy"), "abcdefghx.")
 
     def test_deliveries_after_the_backup(self):
         """If this failed, the delivery of a schedule, which a restore reconciles, would stop the restore."""
@@ -327,9 +377,20 @@ class RecoveryTests(TieredCase):
             self.restored(notes=[UNKNOWN_END])
             self.assertEqual(self.schemas(), [*ids, "reserved"])
 
+    def test_an_id_that_means_another_schema(self):
+        """If this failed, records from the tier would be decoded with an unrelated schema of the new cluster."""
+        self.old.publish_later("t", None, b"\0\0\0\0\1value")
+        self.upload(6, 9)
+        self.new.create_topic("_schemas", configs=COMPACTED)
+        self.new.publish_later("_schemas", *schema("rooms-value", 1)[2:4])
+        self.assertRaisesRegex(BackupFailed, "stay closed.* IDs 1 ", self.restore, "t", tier_only=True)
+
     def test_a_schema_that_no_backup_has(self):
         """If this failed, another schema would get its ID, and records would be decoded wrongly."""
         self.old.publish_later("t", None, b"\0\0\0\0\x09value")
-        self.upload(6, 9)
-        self.restore(notes=[NO_BACKUP, UNKNOWN_END], missing=[NO_SCHEDULES, r"name the IDs 9\."])
+        self.old.publish_later("t", None, b"\0\x7f\0\0\0binary")
+        self.log.write(120 * "x")
+        self.upload(6, self.log.end)
+        notes = [NO_BACKUP, UNKNOWN_END, "plain binary data.* 2130706432$"]
+        self.restore(notes=notes, missing=[NO_SCHEDULES, r"name the IDs 9\."])
         self.assertEqual(self.schemas(), ["reserved"])

@@ -319,7 +319,6 @@ class RestoreStepTests(FakeClusterCase):
         self.patch(backup, "bucket_at", lambda *_arguments: MemoryStore())
         self.patch(procedures, "restore_plan", lambda *_arguments: self.plan)
         self.patch(procedures, "include_deleted_records", lambda *_arguments: None)
-        self.patch(procedures, "check_later_transactions", lambda *_arguments: None)
         self.enterContext(mock.patch("nebula.backup.procedures.restore_notes", return_value=[]))
 
     def test_selection_of_topics(self):

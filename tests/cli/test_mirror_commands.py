@@ -11,7 +11,9 @@ from nebula.cluster.mirrors import NOT_FENCED, SOURCE_HAS_NO_FENCE, SOURCE_IS_SI
 from nebula.errors.client import ConnectionLost, InvalidRequest, TimedOut
 from nebula.operations.promotion import FINISH_S
 from nebula.records.schedules import schedule_topic
+from nebula.schemas.store import SchemaStore
 from nebula.wire.errors import INVALID_REQUEST
+from tests.backup.test_registry_merge import schema
 from tests.cli.fake_cluster import FakeClusterCase, in_turn, respond
 
 TIER = "quick"
@@ -32,7 +34,7 @@ class MirrorCase(FakeClusterCase):
     def setUp(self):
         super().setUp()
         self.mirror = {
-            "name": "old", "state": "active", "topics": "orders", "partitions": [row()], "lag_records": 0,
+            "name": "old", "state": "active", "topics": "orders|_schemas", "partitions": [row()], "lag_records": 0,
             "lag_seconds": 0.0, "contact_seconds": 1.0, "error": "", "notes": [], "obstacles": [],
             "obstacle_details": [],
         }  # fmt: skip
@@ -43,7 +45,8 @@ class MirrorCase(FakeClusterCase):
         self.steps = []
         self.responses["order"] = self._order
         self.patch(schema_ids, "reserve_schema_ids", lambda _client: self._step("reserve IDs"))
-        self.patch(schema_ids, "ids_in_newest_records", lambda _cluster, _partitions: set())
+        self.patch(schema_ids, "read_registry", lambda _client: self.registry)
+        self.registry = SchemaStore()
 
     def _order(self, _node, name, text):
         fields = json.loads(text)
@@ -299,6 +302,15 @@ class DeletionTests(MirrorCase):
         self.assertEqual(self.steps_of(0, "promote old --no-fence --now"), "promote now")
         self.effects["reserve IDs"] = TimedOut()
         self.assertEqual(self.steps_of(0, "delete old --yes", "given out again"), "delete, reserve IDs")
+
+    def test_schema_ids_are_reserved_if_the_registry_was_not_copied(self):
+        """If this failed, the IDs in copied records would be given out again, or would silently mean other schemas."""
+        promote = "promote old --no-fence --now"
+        self.assertEqual(self.steps_of(0, promote), "promote now")  # the source has no registry
+        self.mirror["topics"] = "orders"
+        self.assertEqual(self.steps_of(0, promote, without=["schema IDs"]), "promote now, reserve IDs")
+        self.registry.apply(*schema("rooms-value", 1)[2:4], 0)
+        self.steps_of(0, promote, "not verified: that the schema IDs")
 
     def test_a_mirror_is_selected_by_its_whole_name(self):
         """If this failed, the state of another mirror would decide about a deletion or a promotion."""

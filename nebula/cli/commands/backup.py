@@ -84,12 +84,14 @@ def _open(place: str, keys_file: str | None, use_role: bool, warn: Callable[[str
     type=click.IntRange(1),
     default=DEFAULT_RESTORE_POINTS,
     show_default=True,
-    help="Number of restore points to keep in a directory or bucket, for each selection of topics.",
+    help="Number of restore points to keep in a directory or bucket, for each selection of topics. The newest"
+    " complete one is always kept.",
 )
 @click.option(
     "--partial-transactions",
     is_flag=True,
-    help="If transactions never pause, accept that the last ones may be copied in part, or without their offsets.",
+    help="If no consistent cut is found, accept that the last transactions may be copied in part, or without their"
+    " offsets.",
 )
 @strict_option
 @bucket_options
@@ -213,6 +215,11 @@ def list_(place: str, s3_keys_file: str | None, s3_role: bool, output: str) -> i
     help="Also restore the transactions that tiered storage has uploaded after the backup. They may be restored in"
     " part, and without their offsets.",
 )
+@click.option(
+    "--ignore-schema-ids",
+    is_flag=True,
+    help="Open the topics although this cluster has other schemas under the IDs that their records name.",
+)
 @click.option("--dry-run", is_flag=True, help="Show the chosen restore point and topics, and change nothing.")
 @bucket_options
 @brokers_option
@@ -226,6 +233,7 @@ def restore(
     cluster: str,
     with_deleted: bool,
     partial_transactions: bool,
+    ignore_schema_ids: bool,
     dry_run: bool,
     s3_keys_file: str | None,
     s3_role: bool,
@@ -259,6 +267,7 @@ def restore(
         source_cluster=cluster,
         with_deleted=with_deleted,
         partial_transactions=partial_transactions,
+        ignore_schema_ids=ignore_schema_ids,
         dry_run=dry_run,
     )
     procedure = Restore(store, options, partial(_cluster_id, brokers))

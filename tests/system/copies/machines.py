@@ -197,7 +197,8 @@ class Backups(CopyMachine):
 
     @rule(drawn=drawn, is_open=st.booleans(), is_accepted=st.booleans())
     def back_up_during_transactions(self, drawn, is_open, is_accepted) -> None:
-        """A record is behind an open transaction, or transactions never pause. Each command must name the topic."""
+        """A record is behind an open transaction, and each command must name the topic.
+        Or transactions never pause, and each command must succeed."""
         self.change(drawn)
         world, site, read = self.world, self.world.start(self.world.new_site()), CatalogState.read_positions
         location = f"{site.folder}-backup"
@@ -210,15 +211,16 @@ class Backups(CopyMachine):
             world.transaction(TABLE, is_aborted=True)
             if is_open
             else mock.patch.object(CatalogState, "read_positions", read_and_commit),
-            mock.patch("nebula.backup.transaction_cut.MARKERS_S", 0.2),
+            mock.patch("nebula.backup.transaction_cut.OPEN_S", 0.5 if is_open else 75),
         ):
             world.write(TABLE)
             created = world.live.run("backup", "create", location, *["--partial-transactions"] * is_accepted)
         checked = nebula("backup", "check", location, "--strict")
-        self.require(checked.code == 1, "--strict passes an inexact copy", checked)
+        self.require(checked.code == is_open, "another status with --strict", checked)
         for result in (created, nebula("backup", "check", location), site.run("backup", "restore", location)):
-            self.require(re.search(rf"transaction.* in {TABLE}\b", result.err), "an inexact copy is not named", result)
-            self.require(result.code == (is_open or not is_accepted), "another status", result)
+            is_named = bool(re.search(rf"transaction.* in {TABLE}\b", result.err))
+            self.require(is_named == is_open, "an inexact copy is not named, or an exact one is", result)
+            self.require(result.code == is_open, "another status", result)
         world.stop(site)
 
     @rule(drawn=drawn)

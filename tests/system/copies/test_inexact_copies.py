@@ -41,7 +41,7 @@ class BackupTests(test_examples.MachineCase):
         self.begin(Backups).back_up_during_transactions([], is_open=True, is_accepted=True)
 
     def test_transactions_that_never_pause(self) -> None:
-        """If this failed, only the operator who created a backup would know that it may divide transactions."""
+        """If this failed, a backup beside a busy application would be reported as inexact."""
         machine = self.begin(Backups)
         for is_accepted in (False, True):
             machine.back_up_during_transactions([], is_open=False, is_accepted=is_accepted)
