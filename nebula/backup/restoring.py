@@ -545,18 +545,15 @@ class Restorer:
             return at
         if low > first:
             raise BackupFailed(f"{tp} starts at offset {low}, and at {first} in this backup. {START_AGAIN_ADVICE}")
-        differences = self._differences(saved, tp, first, at) if first < at else []
-        for offset, only_in in differences:
+        for offset, only_in in (differences := self._differences(saved, tp, first, at) if first < at else []):
             if only_in != "source":
                 raise BackupFailed(
                     f"{tp} has a record at offset {offset} that this backup does not have. {START_AGAIN_ADVICE}"
                 )
         if differences:
-            offsets = (
-                f"offset{'s' * (len(differences) > 1)} {join_abridged([str(each[0]) for each in differences], ', ')}"
-            )
+            offsets = join_abridged([str(each.offset) for each in differences], ", ")
             why = "an earlier restore or a replica change has left a gap; delete the topic, and restore it again"
-            self.missing[f"{offsets} of {tp} ({why})"] = None
+            self.missing[f"offset{'s' * (len(differences) > 1)} {offsets} of {tp} ({why})"] = None
         return at
 
     def _batches(

@@ -46,9 +46,8 @@ are written before the producer's next transaction is decided.
   every boundary. It is in the cut, which gives rule 2, and with the previous point rule 1 for the records.
 - For the same reason, the positions that were read have no offset of a transaction outside the cut. Each offset of one
   in the cut is among them or in the history. That gives rule 1 for the offsets.
-- Rule 3 holds by construction. It adds only ranks that had begun to commit, so the search ends. The ends
-  cover the input of the cut, because they are lowered only to records that no `read_committed` consumer in it
-  has passed.
+- Rule 3 holds by construction. The ends also cover the input of the cut: they come from the last observation, and are
+  lowered only to a later transaction's records, which no `read_committed` consumer in the cut has passed.
 
 ## Caveats
 
@@ -56,7 +55,8 @@ are written before the producer's next transaction is decided.
 - A user who may not read the topic of the offsets gets a cut only if none of its transactions commits meanwhile. It is
   then assumed that a transaction with a marker in each copied partition also has the one for its offsets.
 - If the coordinator does not list a producer, `MARKERS_S` without a marker count as a boundary, with a warning.
-- A producer of the older protocol has no boundary if it commits faster than three requests take.
+- A producer of the older protocol has no boundary if it commits faster than three requests take. The search for a
+  cut ends after `OPEN_S`, and the backup is then incomplete.
 - The cut covers the partitions that existed when the backup listed the topics.
 """
 
@@ -65,7 +65,7 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from nebula.backup.cluster_access import ClusterAccess, PartitionSpans, StoredOffset
-from nebula.backup.transaction_history import Part, Producer, Rank, TransactionHistory
+from nebula.backup.transaction_history import ObservedProducer, Part, TransactionHistory, TransactionRank
 from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
 from nebula.cluster.groups.records import OffsetKey
 from nebula.model import Offset, TopicPartition
@@ -165,7 +165,7 @@ def _included(parts: list[Part]) -> set[Part]:
     ranks = {part: part.rank for part in parts if part.rank is not None and part.is_committed}
     included, wanted = set[Part](), {part for part, rank in ranks.items() if part.is_early and not rank.boundaries}
     while wanted:
-        highest: dict[Producer, Rank] = {}
+        highest: dict[ObservedProducer, TransactionRank] = {}
         for part in wanted:
             highest[part.producer] = max(ranks[part], highest.get(part.producer, ranks[part]))
         if incomplete := [part for part in wanted if not part.producer.is_complete(ranks[part])]:

@@ -30,7 +30,7 @@ def is_delivery(batch: Buffer) -> bool:
     return bool(records) and all(delivery_mark(each.headers) for each in records)
 
 
-class Rank(NamedTuple):
+class TransactionRank(NamedTuple):
     """The place of a transaction among those of its producer. Consecutive ones may share it."""
 
     epoch: int
@@ -40,7 +40,7 @@ class Rank(NamedTuple):
 
 
 @dataclass(eq=False, slots=True)
-class Producer:
+class ObservedProducer:
     """What the logs have shown of one transactional producer."""
 
     quiet_since_s: float
@@ -54,7 +54,7 @@ class Producer:
     is_boundary_assumed: bool = False
     open_parts: dict[TopicPartition, Part] = field(default_factory=dict)
 
-    def is_complete(self, rank: Rank) -> bool:
+    def is_complete(self, rank: TransactionRank) -> bool:
         """Whether all parts of this rank and of lower ones are known, with their markers."""
         return rank.boundaries < self.boundaries or rank.epoch < self.passed_epoch
 
@@ -64,13 +64,13 @@ class Part:
     """The batches of one transaction in one partition."""
 
     tp: TopicPartition
-    producer: Producer
+    producer: ObservedProducer
     is_early: bool
     """Whether the first observation has found it."""
     spans: list[tuple[Offset, Offset]] = field(default_factory=list)
     positions: dict[OffsetKey, tuple[Offset, StoredOffset]] = field(default_factory=dict)
     """In the topic of the groups' offsets: each committed offset, after the offset of its record."""
-    rank: Rank | None = None
+    rank: TransactionRank | None = None
     """None until it has its marker."""
     marker: Offset = -1
     is_committed: bool = False
@@ -92,7 +92,7 @@ class TransactionHistory:
         self.plain_ends: dict[TopicPartition, Offset] = {}
         """The end of the last batch without a transaction that the first observation has found."""
         self.now_s = time.monotonic()
-        self._producers: dict[int, Producer] = defaultdict(lambda: Producer(self.now_s))
+        self._producers: dict[int, ObservedProducer] = defaultdict(lambda: ObservedProducer(self.now_s))
         self._applications: set[int] = set()
         """The producers that have written other records than deliveries and schedules."""
         self._is_first = True
@@ -216,6 +216,6 @@ class TransactionHistory:
             return None
         producer.epoch, producer.quiet_since_s = max(producer.epoch, header.producer_epoch), self.now_s
         if (part := producer.open_parts.pop(tp, None)) is not None:
-            part.rank, part.marker = Rank(header.producer_epoch, producer.boundaries), header.base_offset
+            part.rank, part.marker = TransactionRank(header.producer_epoch, producer.boundaries), header.base_offset
             part.is_committed = read_end(batch).committed
         return part

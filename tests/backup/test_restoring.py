@@ -16,6 +16,7 @@ from nebula.client.core.administration.acls import Acl
 from nebula.cluster.config_edits import GRACE_PERIOD
 from nebula.cluster.configs import FENCED, RESTORING
 from nebula.cluster.equality import named_schemas
+from nebula.cluster.mirrors import MIRROR
 from nebula.errors.client import (
     InvalidConfig,
     NotAuthorised,
@@ -366,6 +367,24 @@ class DefaultTests(MemoryCase):
         self.new.set_configs(None, {GRACE_PERIOD.name: "1000"})
         self.restore(notes=["keeps its grace period"])
         self.assertEqual(self.new.defaults(), {GRACE_PERIOD.name: "1000"})
+
+
+class UnverifiedTests(MemoryCase):
+    def test_users_and_mirrors_that_cannot_be_listed(self):
+        """If this failed, a backup would take a refused listing for an empty one."""
+        self.old.reports["credentials"] = None
+        before(self.old, "users", NotAuthorised(), times=1)
+        self.back_up(notes=["not verified: whether the cluster has users"])
+        self.old.set_configs("t", {MIRROR: "source"})
+        before(self.old, "report", NotAuthorised(), lambda path: path == "mirrors")
+        self.back_up(["t"], notes=["not verified: whether mirrors have lost tombstones"])
+
+    def test_a_history_that_cannot_be_compared(self):
+        """If this failed, a backup would silently continue the records of a cluster that may have been rolled back."""
+        self.back_up()
+        self.log.write("e")
+        before(self.old, "_fetch", TimedOut(), lambda _tp, offset, *_: offset < 4)
+        self.back_up(notes=["not verified: that t still has the records"])
 
 
 class IncompletePointTests(MemoryCase):

@@ -452,6 +452,8 @@ class TierTests(MachineCase):
         _before, url = self.lose_with_a_schema(has_backup=False, is_uploaded=True)
         self.world.register()
         result = self.world.live.run("backup", "restore", url)
+        self.assertEqual((result.code, "the topics stay closed" in result.err), (1, True), result)
+        result = self.world.live.run("backup", "restore", url, "--ignore-schema-ids")
         self.assertEqual((result.code, "this cluster has a registry" in result.err), (1, True), result)
 
     def test_the_backup_of_a_predecessor(self) -> None:
