@@ -16,6 +16,8 @@ from nebula.errors.words import format_duration
 
 POLICY = "cleanup.policy"
 RETENTION_LIMITS = ("retention.ms", "retention.bytes", "nebula.retention.segments")
+NO_RETENTION = dict.fromkeys(RETENTION_LIMITS, "-1") | {CONSUMED: "false"}
+"""The configs with which retention deletes nothing, whatever the cluster's defaults."""
 
 
 def _policies(configs: Mapping[str, str]) -> set[str]:

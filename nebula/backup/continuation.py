@@ -15,7 +15,7 @@ from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.places import Place
 from nebula.client.core.administration.admin import Config
 from nebula.cluster.config_edits import topic_defaults
-from nebula.cluster.configs import effective_config
+from nebula.cluster.configs import described_values, tombstone_ms
 from nebula.cluster.equality import compare_records, readable_records
 from nebula.errors.client import ClientError
 from nebula.model import InvalidBatch, Offset, TopicPartition
@@ -24,7 +24,6 @@ from nebula.records.control import is_voters_placeholder
 from nebula.records.history import batch_fingerprint, is_same_batch
 from nebula.records.record import Record
 
-TOMBSTONE_MS = "delete.retention.ms"
 _CHUNK_READS = BoundedSemaphore(4)
 """Limits the chunks that are in memory."""
 
@@ -35,11 +34,11 @@ def max_copy_age_ms(previous: Catalog, name: str, configs: Mapping[str, Config])
     The record that deletes a key stays for `delete.retention.ms`, as it is now or was at the previous backup. An older
     copy may have the key, and never learn of its deletion. Half of that time is left for reading.
     """
-    retention_ms = int(configs[TOMBSTONE_MS].value or 0)
+    retention_ms = tombstone_ms(described_values(configs))
     if (topic := previous.topics.get(name)) is None:
         return 0 if previous.made else retention_ms // 2  # a backup of other topics does not have its earlier configs
     in_force = {**topic_defaults(previous.defaults), **topic.configs}
-    return min(retention_ms, int(effective_config(in_force, TOMBSTONE_MS))) // 2
+    return min(retention_ms, tombstone_ms(in_force)) // 2
 
 
 def has_gaps(batches: memoryview, at: Offset, end: Offset) -> bool:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from nebula.backup.batch_checks import BatchChecks
 from nebula.backup.checking import join_abridged
 from nebula.backup.cluster_access import ClusterAccess
+from nebula.backup.cluster_defaults import NO_RETENTION
 from nebula.backup.making import BackupWriter
 from nebula.backup.places import Place
 from nebula.backup.restore_notes import omitted_schemas, restore_notes
@@ -20,7 +21,6 @@ from nebula.errors.client import ClientError
 OnNote = Callable[[str], object]
 ProgressDisplay = Callable[[int], AbstractContextManager[Callable[[int], object]]]
 """Takes the number of offsets to copy. Its block gets a function to call with the number that was just copied."""
-NO_RETENTION_LIMIT = {"retention.ms": "-1", "retention.bytes": "-1", "nebula.retention.consumed": "false"}
 
 
 @contextmanager
@@ -105,7 +105,7 @@ class Restore:
         self._configs = dict(options.configs)
         if options.with_deleted:
             include_deleted_records(place, self.catalog, [topic.name for topic in self.topics])
-            self._configs = NO_RETENTION_LIMIT | self._configs
+            self._configs = NO_RETENTION | self._configs
 
     def run(self, cluster: ClusterAccess, on_note: OnNote, progress: ProgressDisplay = _no_progress) -> RestoreResult:
         """Check the cluster, fill the topics, restore the state that refers to them, and open them.

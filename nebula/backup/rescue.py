@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.checking import join_abridged
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, send_concurrently
-from nebula.backup.cluster_defaults import values_to_keep
+from nebula.backup.cluster_defaults import NO_RETENTION, values_to_keep
 from nebula.backup.registry_merge import compare_registries
 from nebula.backup.rescue_target import (
     TargetComparison,
@@ -66,8 +66,7 @@ TRANSACTION_WAIT_S = 30.0
 """How long to wait for the open transactions in a partition that exists already."""
 CONFIGS_WHILE_PUBLISHING = {
     "cleanup.policy": "delete",
-    "retention.ms": "-1",
-    "retention.bytes": "-1",
+    **NO_RETENTION,
     "min.insync.replicas": "1",
     "max.message.bytes": str(DEFINITIONS["max.message.bytes"].high),
     "message.timestamp.type": "CreateTime",

@@ -24,7 +24,7 @@ from nebula.backup.checking import DOWNLOADS, GIVEN_UP, Gap, batches_between, jo
 from nebula.backup.chunk_files import ChunkName, chunks, mark_sealed
 from nebula.backup.closed_topics import ClosedTopics
 from nebula.backup.cluster_access import ClusterAccess, check_same_cluster, send_concurrently
-from nebula.backup.cluster_defaults import POLICY, values_to_keep
+from nebula.backup.cluster_defaults import NO_RETENTION, POLICY, values_to_keep
 from nebula.backup.making import TIERED, WAS_MIRRORED
 from nebula.backup.places import BackupBucket, BackupFile, Place
 from nebula.backup.restore_requests import group_into_requests
@@ -66,8 +66,7 @@ from nebula.schemas.store import SCHEMAS_TOPIC
 
 CONFIGS_WHILE_FILLING = {
     RESTORING: "true",
-    "retention.ms": "-1",
-    "retention.bytes": "-1",
+    **NO_RETENTION,
     "cleanup.policy": "delete",
     "min.insync.replicas": "1",
 }

@@ -23,8 +23,8 @@ from nebula.backup.cluster_access import send_concurrently
 from nebula.backup.places import BackupBucket, Place, store_errors
 from nebula.buckets import ObjectMissing, StoredObject
 from nebula.client.core.records.committed_batches import committed_between
+from nebula.cluster.cleaning import RetentionConfig
 from nebula.cluster.config_edits import topic_defaults
-from nebula.cluster.configs import effective_config
 from nebula.model import DecodeError, Offset
 from nebula.records.batch import Header
 from nebula.records.tier_metadata import (
@@ -320,8 +320,7 @@ def current_topic(
     """
     topic = catalog.topics[name]
     configs = {**topic_defaults(catalog.defaults), **topic.configs}
-    expires = any(effective_config(configs, key) != "-1" for key in ("retention.ms", "retention.bytes"))
-    expires |= effective_config(configs, "nebula.retention.consumed") == "true"
+    expires = RetentionConfig.of(configs).asks_groups
     result = CurrentTopic(replace(topic, partitions=[]), [], [], [])
     for number, (first, end) in enumerate(topic.partitions):
         row = objects.get(number, [])

@@ -3,6 +3,7 @@
 import logging
 import os
 import threading
+from itertools import islice
 
 from nebula.client import Retry
 from nebula.errors.client import ClientError
@@ -68,8 +69,9 @@ class BacklogTests(SmallDisks):
         for name in self.cluster.names:
             self.cluster.spawn(name)
         read, done = [], []
-        with self.client.consume("bulk", group="readers", until_end=True, timeout=LONG_S) as records:
-            read += [int(record.key) for record in records]
+        with self.client.consume("bulk", group="readers", timeout=LONG_S) as records:
+            read += [int(record.key) for record in islice(records, self.client.offsets("bulk")[0][1])]
+            records.commit()
         self.client.run_jobs(lambda job: done.append(int(job.key)), "bulk", group="workers", timeout=8)
         self.assertEqual([read[: len(self.stored["bulk"])], sorted(done)], [self.stored["bulk"], read])
         self.command("topic", "alter", "bulk", "-c", "nebula.retention.consumed=true", "--yes")
