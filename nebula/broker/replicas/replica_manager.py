@@ -30,6 +30,7 @@ from nebula.model import GroupID, NebulaError, NodeName, Term, TopicPartition, V
 from nebula.raft import Ballot, RaftNode, RaftSettings
 from nebula.raft.leader import majority_of
 from nebula.raft.messages import PreVote
+from nebula.records.retries import PREFIX as RETRY_PREFIX
 from nebula.storage import BallotJournal, CorruptLog, NebulaLog
 from nebula.storage.chain import Chain
 from nebula.storage.disk import is_full
@@ -233,11 +234,11 @@ class Replicas(ReplicaListener):
         """Open a replica like `open`. If that fails, log it once and return None; the other replicas continue.
 
         A replica under repair is opened when the repair is done. On a full disk a replica waits for space.
-        Only those of the coordinators are created there, so that the first group can start.
+        Only those of the coordinators and of retries are created there, so that a new group or queue can start.
         """
         if self._repairs is not None and group in self._repairs:
             return None
-        needed = Room.STATE if is_internal(tp) else Room.PRODUCERS
+        needed = Room.STATE if is_internal(tp) or name.startswith(RETRY_PREFIX) else Room.PRODUCERS
         if self._drain.space.room < needed and not self._files.exist(group, name):
             self._wait_for_space(group, name)
             return None
