@@ -21,10 +21,11 @@ CLIENT, INBOUND_PEER, OUTBOUND_PEER = range(3)
     LEFTOVER_TLS_ERROR,
     LEFTOVER_PERMIT,
     LEFTOVER_BUDGET,
-) = range(7)
+    LEFTOVER_PARTITION,
+) = range(8)
 """Kinds of work that the fast path leaves to Python: a whole connection, bytes to send, bytes to send that TLS has
-encrypted already, a peer's frame, OpenSSL's code of a fatal error, a `PermitRequest`, and the size of a request that
-waits for the commit budget."""
+encrypted already, a peer's frame, OpenSSL's code of a fatal error, a `PermitRequest`, the size of a request that
+waits for the commit budget, and a `PartitionRequest`."""
 
 
 # ── partitions ──────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -107,6 +108,15 @@ class ReadableLog(NamedTuple):
     unstable: list[UnstableTransaction]
     aborted_until: Offset
     """No record from this offset on belongs to an aborted transaction."""
+    previous: ActiveSegment | None = None
+    """The segment before the active one, while its file is still open. Consumers finish it just after a roll."""
+
+
+class PartitionRequest(NamedTuple):
+    """A produce request waits until this leader is attached, and has room for a batch of so many bytes."""
+
+    group: GroupID
+    size: int
 
 
 class PartitionProgress(NamedTuple):

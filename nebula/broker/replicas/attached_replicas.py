@@ -38,6 +38,7 @@ from nebula.native.boundary import (
     MarkerResult,
     PartitionCounters,
     PartitionProgress,
+    PartitionRequest,
     PeerState,
     ReadableLog,
     Submission,
@@ -113,6 +114,13 @@ class AttachedReplica(NamedTuple):
     """The descriptors on which the fast path sends its messages."""
 
 
+class ReportedFiles(NamedTuple):
+    """The segments from which the fast path serves a leader's fetches."""
+
+    active: RealFile
+    previous: tuple[RealFile, ActiveSegment] | None
+
+
 class AttachedReplicas:
     """Python's side of the partitions on the fast path."""
 
@@ -131,6 +139,7 @@ class AttachedReplicas:
         self.led: dict[GroupID, Replica] = {}
         """Leaders for which responses may wait in the fast path, attached or not."""
         self.readable: set[GroupID] = set()
+        self._reported_files: dict[GroupID, ReportedFiles] = {}
         self._detached: dict[GroupID, Replica] = {}
         """Replicas that Python has changed, the latest last.
         One that cannot be attached is tried again after its next change."""
@@ -185,14 +194,34 @@ class AttachedReplicas:
             replica.refresh()
             attached = self.attached.pop(group, None)
             if self._extension.detach(self._handle, group) and attached is not None and not replica.stopped:
-                self._take_over_deferred(attached)
+                self._sync_deferred(attached)
             if group in self.readable:
                 self._commit_changed[group] = replica
             if self.submitted.pop(group, None) is not None:
                 self._drain.check_later(replica)
 
-    def _take_over_deferred(self, attached: AttachedReplica) -> None:
-        """Have the drain sync the deferred batches of a replica that was just detached."""
+    def prepare_for_batch(self, request: PartitionRequest) -> None:
+        """Let a leader be the first to be attached again, with room for a batch that waits in the fast path."""
+        replica = self._replicas.groups.get(request.group)
+        if replica is not None and replica.leads and not self._drain.space.full:
+            self._drain.call_replica(replica, self._make_room, replica, request.size)
+
+    def _make_room(self, replica: Replica, size: int) -> None:
+        self.detach(replica)
+        if size > replica.log.chain.room:
+            replica.roll()
+        if not (replica.caching or replica.log.chain.is_handed_out):  # the name of a new segment is not durable yet
+            self._drain.written(replica, replica.log.end(), 0)
+            self._drain.soon()
+
+    def take_over_deferred(self, group: GroupID) -> None:
+        """Have the drain sync a replica's deferred batches. It stays attached."""
+        if (attached := self.attached.get(group)) is not None:
+            attached.replica.refresh()
+            if self._extension.deferred_leave(self._handle, group):
+                self._sync_deferred(attached)
+
+    def _sync_deferred(self, attached: AttachedReplica) -> None:
         replica = attached.replica
         replica.track_active_segment()  # the frame that is being written may have them
         nbytes = sum([row.size - start for _file, row, start in replica.log.chain.unsynced_ranges()])
@@ -253,6 +282,7 @@ class AttachedReplicas:
         del self.led[replica.group]
         self._commit_changed.pop(replica.group, None)
         self.readable.discard(replica.group)
+        self._reported_files.pop(replica.group, None)
         self._extension.set_unreadable(self._handle, replica.group)
 
     # ── before a wait ─────────────────────────────────────────────────────────────────────────────────────────────────
@@ -309,8 +339,21 @@ class AttachedReplicas:
         high = replica.high_watermark
         transactions = replica.producers.state.transactions
         unstable = transactions.unstable(high, replica.log.log_start) if transactions else []
-        log = ReadableLog(self._segment(replica, file), high, unstable, transactions.aborted.end)
+        active = self._segment(replica, file)
+        log = ReadableLog(active, high, unstable, transactions.aborted.end, self._previous(replica, file, active))
         self._extension.set_readable(self._handle, log)
+
+    def _previous(self, replica: Replica, file: RealFile, active: ActiveSegment) -> ActiveSegment | None:
+        """Describe the segment before the active one, if it was reported as active, and its file has stayed open."""
+        files = self._reported_files.get(replica.group)
+        if files is None or files.active is not file:
+            chain, previous = replica.log.chain, None
+            if files and chain.rows[1:] and files.active.path == chain.files.segment((row := chain.rows[-2]).base):
+                term, offset = row.base
+                place = active._replace(base_term=term, base_offset=offset, end_offset=row.end.offset, size=row.size)
+                previous = files.active, place._replace(fd=files.active.descriptor)
+            files = self._reported_files[replica.group] = ReportedFiles(file, previous)
+        return files.previous[1] if files.previous is not None and files.previous[0].detach is not None else None
 
     def _segment(self, replica: Replica, file: RealFile) -> ActiveSegment:
         """Describe the active segment, and have the replica detached before its descriptor is closed (invariant 6)."""

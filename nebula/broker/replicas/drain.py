@@ -75,7 +75,7 @@ class FastPathHooks(Protocol):
     def deferred_entries(self) -> DeferredEntries: ...
     def deferred_framed(self) -> None: ...
     def deferred_synced(self) -> None: ...
-    def detach_deferred(self, entries: DeferredEntries) -> None: ...
+    def take_over_deferred(self, entries: DeferredEntries) -> None: ...
     def report_progress(self) -> None:
         """Report all frames and logs that were written outside Python to the journal,
         which is about to begin a checkpoint."""
@@ -366,14 +366,14 @@ class Drain:
                 nbytes = _size(writes)
             else:
                 writes, self._writes = self._writes, {}
-            is_due = bool(self._writes)
             self._request_sync(writes, nbytes, _persisted, fast_path)
+            is_due = bool(self._writes)
 
     def _take_some_writes(self, fast_path: FastPathHooks | None) -> Writes:
         """Remove and return the writes of the next round. Deferred batches become writes of their replicas first,
         because they must not be acknowledged before an earlier write that still waits."""
         if fast_path is not None:
-            fast_path.detach_deferred(fast_path.deferred_entries())
+            fast_path.take_over_deferred(fast_path.deferred_entries())
         chosen = self._rounds.choose({replica: row[1] for replica, row in self._writes.items()})
         return {replica: self._writes.pop(replica) for replica in chosen}
 
@@ -387,7 +387,7 @@ class Drain:
         """Make `writes` durable by one frame of the journal, or else by their segments, and call `synced` for each.
 
         The frame also takes the deferred batches of `fast_path`.
-        Without a frame, their replicas are detached and join the next round.
+        Without a frame, they become writes of their replicas, and join the next round.
         """
         chains = [(replica.group, replica.log.chain) for replica in writes if not replica.stopped]
         deferred = fast_path.deferred_entries() if fast_path is not None else NO_ENTRIES
@@ -400,7 +400,7 @@ class Drain:
             fast_path.deferred_framed()
             nbytes += len(deferred.data)
         elif fast_path is not None:
-            fast_path.detach_deferred(deferred)
+            fast_path.take_over_deferred(deferred)
 
         def done(error: BaseException | None) -> None:
             if error is not None:

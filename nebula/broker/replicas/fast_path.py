@@ -8,6 +8,9 @@ is the reference.
 Python makes every decision. It handles a connection's first request for a topic, checks ACLs and quotas, and then
 attaches the connection. C handles only the common case, and leaves other work to Python with the request unread.
 
+What happens to one partition costs only that partition. If it is detached or its segment is full, a request for it
+waits in C for one reactor turn, in which Python begins the next segment and attaches the partition again.
+
 A change of an ACL, a quota, a topic or a leader *withdraws* the clients that it concerns: C serves them no more from
 that moment, and they return to Python one time slice after another.
 
@@ -46,6 +49,7 @@ from nebula.native.boundary import (
     DeferredEntries,
     Endpoint,
     JournalLease,
+    PartitionRequest,
     PermitRequest,
     Released,
     TransactionPermit,
@@ -55,7 +59,7 @@ from nebula.native.boundary import (
 from nebula.records.compression import decompress
 from nebula.storage.journal_format import ENTRY
 
-MAX_DEFERRED_BYTES = 1 << 20
+MAX_DEFERRED_BYTES = 16 << 20
 """The fast path keeps a copy of so many bytes for the next frame. Python syncs the partitions of any further ones."""
 MAX_COMPRESSION_RATIO, MAX_DECOMPRESSED_BYTES = 64, 4 << 20
 """The fast path checks the keys in a compressed batch up to these limits, which bound the length of a turn."""
@@ -142,6 +146,8 @@ class FastPath:
         self.clients: dict[int, AttachableConnection] = {}
         self._connections: dict[int, tuple[AttachableConnection, Callable[[Released], None] | None]] = {}
         self._offered: dict[AttachableConnection, Callable[[], object]] = {}
+        self._awaiting_partitions: set[int] = set()
+        """The clients whose request is tried again after the next attachments."""
         self._outbound: dict[AttachableConnection, int] = {}
         self._followers: dict[int, Voter] = {}
         """The receivers of the bulk connections among these."""
@@ -202,10 +208,9 @@ class FastPath:
         """Let the next wait acknowledge the frame's batches."""
         self._extension.deferred_synced(self._handle)
 
-    def detach_deferred(self, entries: DeferredEntries) -> None:
+    def take_over_deferred(self, entries: DeferredEntries) -> None:
         for group, *_fields in ENTRY.iter_unpack(entries.table):
-            if (attached := self.partitions.attached.get(group)) is not None:
-                self.detach(attached.replica)
+            self.partitions.take_over_deferred(group)
 
     # ── connections ─────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -274,6 +279,7 @@ class FastPath:
         connection.take_back = None
         self._unwritable.pop(fd, None)
         self.clients.pop(fd, None)
+        self._awaiting_partitions.discard(fd)
         self._followers.pop(fd, None)
         if self._outbound.pop(connection, None) is not None:
             self._detach_senders(fd, is_open=connection.is_attachable)
@@ -358,6 +364,8 @@ class FastPath:
                     attach()
         self._check_writable()
         self.partitions.report_commits()
+        while self._awaiting_partitions:
+            self.resume(self._awaiting_partitions.pop())
 
     def _check_writable(self) -> None:
         for connection, fd in self._outbound.items():
@@ -467,6 +475,9 @@ class FastPath:
                 self.request_held(connection, PermitRequest._make(payload))
             elif kind == boundary.LEFTOVER_BUDGET and fd in self.clients:
                 self.budget_exceeded(connection, payload)
+            elif kind == boundary.LEFTOVER_PARTITION and fd in self.clients:
+                self._awaiting_partitions.add(fd)
+                self.partitions.prepare_for_batch(PartitionRequest._make(payload))
         for connection, received in peers:
             connection.returned(received)
         for call in clients:

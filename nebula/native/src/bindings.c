@@ -180,14 +180,16 @@ PYTHON_FUNCTION(set_commit) {
 PYTHON_FUNCTION(set_readable) {
     FastPath *fp = fast_path_argument("set_readable", args, nargs, 2);
     ReadableLog log;
-    ActiveSegment segment;
-    if (!fp || !unpack_ReadableLog(args[1], &log) || !unpack_ActiveSegment(log.segment, &segment)) {
+    ActiveSegment segment, previous = {0};
+    if (!fp || !unpack_ReadableLog(args[1], &log) || !unpack_ActiveSegment(log.segment, &segment)
+        || (log.previous != Py_None && !unpack_ActiveSegment(log.previous, &previous))) {
         return NULL;
     }
     Partition *partition = partition_with_segment(fp, &segment);
     if (partition) {
         partition->is_readable = transactions_set_unstable(partition, log.unstable);
         partition->aborted_until = log.aborted_until;
+        partition->previous = previous;
         partition_set_commit(fp, partition, log.commit);
         fetch_wake_readers(fp, partition);
     }

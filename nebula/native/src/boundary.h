@@ -50,7 +50,12 @@
     X(PyObject *, segment)    \
     X(int64_t, commit)        \
     X(PyObject *, unstable)   \
-    X(int64_t, aborted_until)
+    X(int64_t, aborted_until) \
+    X(PyObject *, previous)
+
+#define PartitionRequest_FIELDS(X) \
+    X(int64_t, group)              \
+    X(int64_t, size)
 
 #define PartitionProgress_FIELDS(X)   \
     X(int64_t, end_offset)            \
@@ -254,6 +259,7 @@
     X(Attachment)          \
     X(Submission)          \
     X(ReadableLog)         \
+    X(PartitionRequest)    \
     X(PartitionProgress)   \
     X(PartitionCounters)   \
     X(TransactionPermit)   \

@@ -7,8 +7,8 @@
 
    1. Earlier bytes of the partition that are not deferred are Python's. They are in an earlier sync round or in the
       same frame, because Python puts all its waiting writes into a frame with deferred batches.
-   2. A partition is forgotten here when it is detached, and when a batch of it cannot be deferred. Python then syncs
-   all its bytes. So no frame gets batches that a truncation has removed. */
+   2. A partition is forgotten here when it is detached, when a batch of it cannot be deferred, and when its batches
+   bypass the journal. Python then syncs all its bytes. So no frame gets batches that a truncation has removed. */
 #include "fast_path.h"
 
 static void drop_batches(FastPath *fp, Deferred *deferred) {
@@ -134,4 +134,16 @@ PYTHON_FUNCTION(deferred_synced) {
     }
     deferred_mark_synced(fp);
     return new_reference(Py_None);
+}
+
+/* deferred_leave(fast_path, group) returns whether the partition had deferred batches, which Python has to sync now.
+   It stays attached. */
+PYTHON_FUNCTION(deferred_leave) {
+    FastPath *fp = fast_path_argument("deferred_leave", args, nargs, 2);
+    int64_t group;
+    if (!fp || !as_integer(args[1], &group)) {
+        return NULL;
+    }
+    Partition *partition = partition_find(fp, group);
+    return PyLong_FromLongLong(partition && deferred_forget(fp, partition));
 }

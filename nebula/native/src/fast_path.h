@@ -18,7 +18,7 @@
    1. Python's state of a replica is current whenever Python uses it. Each return names the partitions that have
    changed, and Python takes a partition's progress before it touches the replica.
    2. The fast path only accepts. It never refuses, truncates, elects or begins a segment: whatever it does not handle
-      goes to Python as it arrived.
+      goes to Python as it arrived. A request that lacks only an attached partition with room waits for Python here.
    3. Python detaches a partition before it changes the replica. A detached partition takes no batches.
    4. Nothing is acknowledged beyond what a sync has covered that began after the write (durability rule 1). Nothing is
       synced here while Python has a sync in flight, because a failure is reported to only one of two threads that sync
@@ -72,7 +72,7 @@ typedef struct {
     int64_t offset;
     int64_t term;
     int64_t position;
-    uint64_t segment; /* the partition's `segment_number` at that time; 0 if the cursor is not set */
+    uint64_t segment; /* its `segment_id`; 0 if the cursor is not set */
 } Cursor;
 
 /* An entry of the segment's sparse index. */
@@ -114,7 +114,6 @@ typedef struct {
 typedef struct Partition {
     struct Partition *next; /* in the same slot */
     ActiveSegment segment;  /* its end and size are those of what is written */
-    uint64_t segment_number;
     int64_t commit;
     int64_t wake_at;          /* Python waits for this commit */
     bool are_commits_watched; /* Python learns of each commit, and need not take the progress then */
@@ -141,6 +140,7 @@ typedef struct Partition {
 
     /* While it is readable, attached or not. */
     bool is_readable;
+    ActiveSegment previous; /* the sealed segment before `segment`; its end offset is 0 unless it can be read */
     VECTOR(UnstableTransaction) unstable;
     int64_t first_unstable;
     int64_t aborted_until;
@@ -187,13 +187,14 @@ typedef enum {
     LEFTOVER_TLS_ERROR,  /* OpenSSL's code of a fatal error */
     LEFTOVER_PERMIT,     /* a PermitRequest, for which the connection is held */
     LEFTOVER_BUDGET,     /* the size of a request that waits for the commit budget */
+    LEFTOVER_PARTITION,  /* a PartitionRequest, for which the connection is held */
 } LeftoverKind;
 
-/* The state of a client's next request. It is held at most once. */
+/* The state of a client's next request. */
 typedef enum {
     NOT_HELD,
-    HELD,    /* in the buffer, until Python has asked for its transaction's permit */
-    RESUMED, /* it is accepted in the next turn, or goes to Python */
+    HELD,    /* in the buffer, until Python has asked for its transaction's permit, or prepared a partition */
+    RESUMED, /* it is tried again in the next turn, and not held for a permit any more */
 } HoldState;
 
 struct Connection {
@@ -219,6 +220,8 @@ struct Connection {
     int64_t allowance; /* bytes left of the advance on its quota */
     int64_t produces;
     HoldState hold;
+    int partition_holds;       /* of the next request */
+    PartitionRequest held_for; /* in the latest of them */
     int pending_requests;
     VECTOR(WaitingBatch) waiting;
     Buffer responses;
@@ -355,6 +358,10 @@ static inline bool has_failed(const FastPath *fp) {
     return fp->fatal_errno || PyErr_Occurred();
 }
 
+static inline uint64_t segment_id(const ActiveSegment *segment) {
+    return (uint64_t)segment->base_offset + 1;
+}
+
 static inline bool was_written(const Partition *partition) {
     return partition->turn_bytes && !partition->unreported.write_errno;
 }
@@ -465,6 +472,8 @@ bool sync_turn(FastPath *fp);
 void sync_leave_to_python(FastPath *fp);
 /* Accounts for a sync of batches that has succeeded. */
 void sync_record(FastPath *fp, size_t size, double seconds);
+/* Whether so many bytes of so many logs are synced in their segments, so that they are written only once. */
+bool journal_is_bypassed(const JournalWriter *journal, size_t size, size_t logs);
 /* Writes `entries` as the next frame. Returns false if there is no space for it, or with a fatal error. */
 bool journal_write_frame(FastPath *fp);
 /* Appends an entry for the last `size` bytes of a segment to a frame's table. */
@@ -485,6 +494,7 @@ void deferred_acknowledge(FastPath *fp);
 PYTHON_FUNCTION(deferred_entries);
 PYTHON_FUNCTION(deferred_framed);
 PYTHON_FUNCTION(deferred_synced);
+PYTHON_FUNCTION(deferred_leave);
 
 /* overlap.c */
 

@@ -99,8 +99,8 @@ static bool add_position(FastPath *fp, Connection *connection, PyObject *tuple) 
     row->max_bytes = (int32_t)position.max_bytes;
     row->sent_high_watermark = position.sent_high_watermark;
     row->sent_log_start = position.sent_log_start;
-    row->read_start =
-        (Cursor){position.hint_offset, position.hint_term, position.hint_position, row->partition->segment_number};
+    row->read_start = (Cursor){position.hint_offset, position.hint_term, position.hint_position,
+                               segment_id(&row->partition->segment)};
     return true;
 }
 

@@ -56,6 +56,12 @@ static inline int64_t visible_end(const Partition *partition, bool read_committe
     return read_committed ? MIN_OF(partition->commit, partition->first_unstable) : partition->commit;
 }
 
+/* The segment in which the row's offset is read, if it is in any. */
+static inline const ActiveSegment *segment_of(const FetchRow *row) {
+    const Partition *partition = row->partition;
+    return row->offset < partition->previous.end_offset ? &partition->previous : &partition->segment;
+}
+
 /* fetch.c */
 
 /* Returns false with an exception. A fetcher with a partition that is not readable is not created. */
@@ -78,7 +84,7 @@ void fetch_send_responses(FastPath *fp);
 
 /* fetch_read.c */
 
-/* An upper bound of the bytes from the row's offset to the end of the segment. */
+/* An upper bound of the bytes from the row's offset to the end of its segment. */
 int64_t fetch_bytes_available(const FetchRow *row);
 
 /* Writes the length and the batches from the row's offset up to `end_offset`, within `limit` bytes. If `is_first`, the

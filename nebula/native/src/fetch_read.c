@@ -1,5 +1,5 @@
-/* Reads a partition's active segment for a fetch. A consumer that keeps up costs one pread, because its row remembers
-   where the last read ended. The page cache is the only cache. */
+/* Reads a partition's last two segments for a fetch. A consumer that keeps up costs one pread, because its row
+   remembers where the last read ended. The page cache is the only cache. */
 #include "fetch.h"
 
 enum {
@@ -8,21 +8,22 @@ enum {
 };
 
 static Cursor nearer_cursor(const FetchRow *row, Cursor best, Cursor candidate) {
-    bool is_usable = candidate.segment == row->partition->segment_number && candidate.offset <= row->offset;
+    bool is_usable = candidate.segment == best.segment && candidate.offset <= row->offset;
     return is_usable && candidate.position > best.position ? candidate : best;
 }
 
 /* The last known boundary that is not after the row's offset. */
 static Cursor nearest_cursor(const FetchRow *row) {
     const Partition *partition = row->partition;
-    Cursor cursor = {partition->segment.base_offset, partition->segment.base_term, 0, partition->segment_number};
+    const ActiveSegment *segment = segment_of(row);
+    Cursor cursor = {segment->base_offset, segment->base_term, 0, segment_id(segment)};
     cursor = nearer_cursor(row, cursor, row->read_start);
     cursor = nearer_cursor(row, cursor, row->read_end);
     return nearer_cursor(row, cursor, partition->latest_read);
 }
 
 int64_t fetch_bytes_available(const FetchRow *row) {
-    return MAX_OF(row->partition->segment.size - nearest_cursor(row).position, 1);
+    return MAX_OF(segment_of(row)->size - nearest_cursor(row).position, 1);
 }
 
 /* Whether a header fits the place where it was read. Anything else is corruption, which Python reports. */
@@ -77,7 +78,7 @@ static bool seek(FastPath *fp, Buffer *out, const ActiveSegment *segment, Cursor
 
 /* Reads up to `size` bytes from the batch that has the row's offset on, and sets `read_start`. */
 static const uint8_t *read_from_offset(FastPath *fp, Buffer *out, size_t start, FetchRow *row, int64_t size) {
-    const ActiveSegment *segment = &row->partition->segment;
+    const ActiveSegment *segment = segment_of(row);
     row->read_start = nearest_cursor(row);
     if (row->read_start.offset == row->offset) {
         const uint8_t *batch = read_at(fp, out, start, segment, row->read_start.position, size);
@@ -98,7 +99,7 @@ static Cursor take_whole_batches(const FetchRow *row, const uint8_t *data, int64
     Cursor cursor = row->read_start;
     for (int64_t at = 0; size - at >= BATCH_HEADER_SIZE; at = cursor.position - row->read_start.position) {
         const uint8_t *batch = data + at;
-        if (!is_header_at(&row->partition->segment, cursor, batch) || batch_size(batch) > size - at
+        if (!is_header_at(segment_of(row), cursor, batch) || batch_size(batch) > size - at
             || batch_end_offset(batch) > end_offset || !batch_offset_count(batch)
             || (batch_is_control(batch) && !batch_is_transaction_marker(batch)) || !batch_has_valid_crc(batch)) {
             break;
@@ -118,7 +119,7 @@ bool fetch_write_records(FastPath *fp, Buffer *out, FetchRow *row, int64_t end_o
     buffer_extend(out, encoded_length_size(wanted, flexible));
     size_t start = out->size;
     const uint8_t *data = read_from_offset(fp, out, start, row, wanted);
-    if (!data || !is_header_at(&partition->segment, row->read_start, data)) {
+    if (!data || !is_header_at(segment_of(row), row->read_start, data)) {
         return false;
     }
     int64_t first_size = batch_size(data);
@@ -129,7 +130,7 @@ bool fetch_write_records(FastPath *fp, Buffer *out, FetchRow *row, int64_t end_o
     }
     if (first_size > wanted) {
         bool is_too_large = first_size > MAX_PEER_FRAME;
-        data = is_too_large ? NULL : read_at(fp, out, start, &partition->segment, row->read_start.position, first_size);
+        data = is_too_large ? NULL : read_at(fp, out, start, segment_of(row), row->read_start.position, first_size);
         if (!data) {
             return false;
         }

@@ -19,6 +19,7 @@ typedef struct {
     int64_t limit;      /* bytes of records that may follow */
     int64_t size;       /* bytes of records so far */
     bool is_incomplete; /* more is there than the response takes, so it need not wait for min_bytes */
+    bool ends_segment;  /* the same, but only because a read ends with its segment */
 } ResponseBudget;
 
 static int64_t response_limit(const Fetcher *fetcher) {
@@ -43,7 +44,8 @@ static bool can_serve(const Fetcher *fetcher, const FetchRow *row) {
         return false;
     }
     bool may_be_aborted = fetcher->request.read_committed && row->offset < partition->aborted_until;
-    return !has_records(fetcher, row) || (segment->fd >= 0 && row->offset >= segment->base_offset && !may_be_aborted);
+    const ActiveSegment *read = segment_of(row);
+    return !has_records(fetcher, row) || (read->fd >= 0 && row->offset >= read->base_offset && !may_be_aborted);
 }
 
 static bool is_reported(const Fetcher *fetcher, const FetchRow *row) {
@@ -77,7 +79,8 @@ static bool may_have_enough(const Fetcher *fetcher) {
         }
         int64_t available = fetch_bytes_available(row);
         total += available;
-        if (total >= fetcher->request.min_bytes || available > row->max_bytes || total > response_limit(fetcher)) {
+        if (total >= fetcher->request.min_bytes || available > row->max_bytes || total > response_limit(fetcher)
+            || segment_of(row) != &row->partition->segment) {
             return true;
         }
     }
@@ -107,7 +110,9 @@ static bool write_row(FastPath *fp, Buffer *out, const FetchRequest *request, Fe
         return false;
     }
     int64_t next_offset = row->read_size ? row->read_end.offset : row->offset;
-    budget->is_incomplete |= next_offset < end_offset || (int64_t)row->read_size > MAX_OF(limit, 0);
+    bool ends_segment = row->read_size && next_offset == partition->previous.end_offset;
+    budget->ends_segment |= ends_segment && next_offset < end_offset;
+    budget->is_incomplete |= (next_offset < end_offset && !ends_segment) || (int64_t)row->read_size > MAX_OF(limit, 0);
     budget->size += (int64_t)row->read_size;
     write_no_tags(out, request->flexible);
     return true;
@@ -235,7 +240,8 @@ static void respond_if_due(FastPath *fp, Connection *connection) {
     budget.limit = MIN_OF(budget.limit, MAX_OF(fp->limits.response_memory, SMALL_RESPONSE_BYTES));
     if (!write_response(fp, &fp->fetch_response, fetcher, &budget) || must_wait_for_memory(fp, &budget)) {
         connection_return(fp, connection);
-    } else if (has_expired || budget.is_incomplete || budget.size >= fetcher->request.min_bytes) {
+    } else if (has_expired || budget.is_incomplete || budget.ends_segment
+               || budget.size >= fetcher->request.min_bytes) {
         struct iovec response = part_of(fp->fetch_response.data, fp->fetch_response.size);
         connection_send(fp, connection, &response, 1);
         record_response(fp, connection, &budget);

@@ -41,6 +41,7 @@ static PyMethodDef methods[] = {
     METHOD(deferred_entries),
     METHOD(deferred_framed),
     METHOD(deferred_synced),
+    METHOD(deferred_leave),
 #ifdef HAS_LINUX_IO
     METHOD(wait),
     METHOD(use_tls),

@@ -4,7 +4,7 @@
    1. A frame is in flight only during a wait, whose end blocks until the frame is durable. So to Python these are syncs
       in place, and one that hangs stops the node's heartbeats.
    2. A frame has all deferred batches, and each partition's earlier bytes are durable (journal rule 1). If no such
-   frame can be written, Python syncs the batches.
+   frame can be written, or the batches are large enough to bypass the journal, Python syncs the batches.
    3. A wait that is about to end leaves its deferred batches to the next one, unless it has had no frame yet. */
 #include "fast_path.h"
 
@@ -28,7 +28,8 @@ static bool list_entries(FastPath *fp) {
 }
 
 static void begin_frame(FastPath *fp) {
-    if (!list_entries(fp) || !journal_write_frame(fp)) {
+    if (journal_is_bypassed(&fp->journal, fp->deferred_bytes, fp->deferred.count) || !list_entries(fp)
+        || !journal_write_frame(fp)) {
         sync_leave_to_python(fp);
         return;
     }

@@ -30,13 +30,9 @@ Partition *partition_with_segment(FastPath *fp, const ActiveSegment *segment) {
     Partition *partition = *slot;
     if (!partition) {
         partition = *slot = allocate_zeroed(sizeof(Partition));
-        partition->segment_number = 1;
         partition->wake_at = INT64_MAX;
     } else if (partition->segment.term != segment->term) {
         return NULL;
-    } else if (partition->segment.base_term != segment->base_term
-               || partition->segment.base_offset != segment->base_offset) {
-        partition->segment_number++;
     }
     assert(!partition->unreported.nbytes); /* invariant 1 */
     partition->segment = *segment;

@@ -12,6 +12,7 @@ enum {
     MAX_VERSION = 13,
     MAX_RECORDS = 1 << 17, /* of a batch; these two limits are those of records/batch.py */
     MAX_RECORDS_PER_BYTE = 4,
+    MAX_PARTITION_HOLDS = 32, /* of one request */
 };
 
 typedef struct {
@@ -25,6 +26,8 @@ typedef struct {
     int64_t allowance;
     bool lacks_grant;
     ProduceBatch unpermitted; /* the batch that lacks nothing but a permit, if there is one */
+    bool lacks_partition;
+    PartitionRequest lacking;
 } ProduceRequest;
 
 /* Reads up to the topics. Returns false unless it is a produce request. */
@@ -99,22 +102,31 @@ static bool read_partition(FastPath *fp, ProduceRequest *request, const TopicGra
     int64_t size = read_length(reader, request->flexible);
     const uint8_t *batch = read_bytes(reader, size);
     read_no_tags(reader, request->flexible);
-    Partition *partition = reader->failed ? NULL : partition_find(fp, granted_group(grant, index));
-    if (!partition || !partition->is_attached || !partition->is_leader
-        || partition->request_number == fp->request_number) {
+    int64_t group = reader->failed ? -1 : granted_group(grant, index);
+    Partition *partition = partition_find(fp, group);
+    if (!partition || !partition->is_attached) {
+        request->lacks_partition = group >= 0;
+        request->lacking = (PartitionRequest){group, 0};
+        return false;
+    }
+    if (!partition->is_leader || partition->request_number == fp->request_number) {
         return false;
     }
     partition->request_number = fp->request_number;
     request->allowance -= size;
-    if (size < BATCH_HEADER_SIZE || size > partition->capacity || request->allowance < 0
-        || !has_ordinary_header(batch, size) || !continues_producer(request, partition, batch)
-        || !is_admitted(fp, &partition->admission, batch)) {
+    if (size < BATCH_HEADER_SIZE || request->allowance < 0 || !has_ordinary_header(batch, size)
+        || !continues_producer(request, partition, batch) || !is_admitted(fp, &partition->admission, batch)) {
         return false;
     }
     ProduceBatch valid = {partition, index, (uint8_t *)batch, (size_t)size};
     if (begins_transaction(partition, batch)
         && !transactions_may_begin(fp, partition, request->transactional_id, batch)) {
         request->unpermitted = valid;
+        return false;
+    }
+    if (size > partition->capacity) {
+        request->lacks_partition = true;
+        request->lacking = (PartitionRequest){group, size};
         return false;
     }
     VECTOR_PUSH(fp->produce_batches, valid);
@@ -260,6 +272,18 @@ static void hold_for_permit(FastPath *fp, Connection *connection, const ProduceR
     leave_to_python(fp, LEFTOVER_PERMIT, connection, pack_PermitRequest(wanted));
 }
 
+/* If the request still lacks the same after a hold, Python cannot provide that. */
+static void hold_for_partition(FastPath *fp, Connection *connection, PartitionRequest lacking) {
+    bool is_same = lacking.group == connection->held_for.group && lacking.size == connection->held_for.size;
+    if (connection->partition_holds && (is_same || connection->partition_holds >= MAX_PARTITION_HOLDS)) {
+        return;
+    }
+    connection->partition_holds++;
+    connection->held_for = lacking;
+    connection->hold = HELD;
+    leave_to_python(fp, LEFTOVER_PARTITION, connection, pack_PartitionRequest(lacking));
+}
+
 /* Batches with acks=0 stay listed behind a response that cannot be sent. */
 static bool has_too_many_pending(const Connection *connection) {
     return connection->pending_requests >= MAX_PENDING_REQUESTS
@@ -297,10 +321,13 @@ bool produce_take_request(FastPath *fp, Connection *connection, Reader reader) {
             connection->ungranted_identity = new_bytes(request.identity.iov_base, request.identity.iov_len);
         } else if (request.unpermitted.batch && connection->hold == NOT_HELD) {
             hold_for_permit(fp, connection, &request);
+        } else if (request.lacks_partition && !PyErr_Occurred()) {
+            hold_for_partition(fp, connection, request.lacking);
         }
         return false;
     }
     connection->hold = NOT_HELD;
+    connection->partition_holds = 0;
     connection->credit = MAX_OF(0, connection->credit - size);
     for (size_t i = 0; i < fp->produce_batches.count; i++) {
         accept_batch(fp, &fp->produce_batches.items[i]);

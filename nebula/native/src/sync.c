@@ -163,9 +163,10 @@ static bool sync_by_segments(FastPath *fp, const Partitions *written) {
     return !fp->fatal_errno;
 }
 
-static bool bypasses_journal(const JournalWriter *journal, int64_t size, int64_t logs) {
+bool journal_is_bypassed(const JournalWriter *journal, size_t size, size_t logs) {
+    const JournalLease *lease = &journal->lease;
     return !journal->has_lease
-           || (size >= journal->lease.bypass_bytes && size >= logs * journal->lease.bypass_bytes_per_log);
+           || (int64_t)size >= MAX_OF(lease->bypass_bytes, (int64_t)logs * lease->bypass_bytes_per_log);
 }
 
 bool sync_turn(FastPath *fp) {
@@ -182,7 +183,7 @@ bool sync_turn(FastPath *fp) {
     if (!size || has_failed(fp)) {
         return false;
     }
-    bool is_large = bypasses_journal(&fp->journal, (int64_t)size, (int64_t)written->count);
+    bool is_large = journal_is_bypassed(&fp->journal, size, written->count);
     if (overlap_is_possible(fp)) {
         if (!is_large && (int64_t)(fp->deferred_bytes + size) <= fp->limits.max_deferred_bytes) {
             return false;

@@ -27,7 +27,7 @@ from nebula.broker.replicas.fast_path import FastPath
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.access.quotas import PRODUCED, TIME, AlterQuotas
 from nebula.cluster.commands import SetConfigs
-from nebula.model import Position
+from nebula.model import Position, TopicPartition
 from nebula.raft.messages import Vote
 from nebula.records.batch import TRANSACTIONAL, read_header
 from nebula.records.record import build_batch
@@ -177,6 +177,38 @@ class SocketCase(SynchronousTestCase):
 
 class ClientSocketsTests(SocketCase):
     """Producers."""
+
+    def publish_alone(self, client: Client, size: int) -> bool:
+        """Publish to the topic "alone", which has one replica. Return whether the fast path has responded."""
+        before = self.fast_path.produces
+        client.socket.send(client.request(size, ["alone"]))
+        for _ in range(4):
+            self.turn()
+            self.leader.run()
+        self.assertEqual((client.answers(), client.codes[-1]), (client.asked[-1:], 0))
+        return self.fast_path.produces > before
+
+    def test_a_roll_returns_no_connection(self) -> None:
+        """If this failed, each new segment would send a producer and all its partitions to Python, or be too large."""
+        self.leader.create("alone")
+        replica = self.leader.replicas.by_name[TopicPartition("alone", 0)]
+        replica.log.segment_bytes = 1000
+        (client,) = self.connect(1, topics=["alone"])
+        self.assertEqual([self.publish_alone(client, 300) for _ in range(8)], [True] * 8)
+        rows = replica.log.rows()
+        self.assertTrue(len(rows) >= 4 and max(row.size for row in rows) <= 1000, rows)
+        self.assertTrue(replica.log.chain.is_handed_out)
+        self.assertEqual(client.offsets, list(range(2, 10)))
+        self.assertFalse(self.publish_alone(client, 2000), "no segment has room for this batch")
+
+    def test_a_detached_partition_returns_no_connection(self) -> None:
+        """If this failed, a producer would go to Python when more partitions wait to be attached than a turn takes."""
+        self.leader.create("alone")
+        (client,) = self.connect(1, topics=["alone"])
+        partitions = self.fast_path.partitions
+        partitions.detach(self.leader.replicas.by_name[TopicPartition("alone", 0)])
+        partitions._detached.clear()
+        self.assertTrue(self.publish_alone(client, 10))
 
     def test_each_client_gets_its_own_response(self) -> None:
         """If this failed, a producer would take another one's response for its own."""
@@ -513,7 +545,7 @@ class ClientSocketsTests(SocketCase):
     def test_no_client_starves(self) -> None:
         """If this failed, clients that fill every turn with their bytes would keep the same others from
         ever being read."""
-        self.leader.replica.log.segment_bytes = 1 << 30  # at the end of one, Python reads all clients
+        self.leader.replica.log.segment_bytes = 1 << 30
         clients = self.connect(42)
         request = clients[0].request(56_000)  # a socket takes it at once, and 38 of them fill a turn
         for client in clients:  # from then on the fast path reads so much at once

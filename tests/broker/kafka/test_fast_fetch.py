@@ -280,6 +280,24 @@ class FastFetchTests(SocketCase):
             [(ends(rows[self.tp]), fast) for rows, fast in observed], [([1], False), ([2], True), ([2], True)]
         )
 
+    def test_a_consumer_that_is_one_segment_behind(self) -> None:
+        """If this failed, each roll would send the consumers to Python, or a closed descriptor would be read."""
+        place, journal = WIDE[0], self.leader.drain.journal
+        consumer, replica, sealed = self.attached({place: 0}), self.leader.replicas.by_name[TopicPartition(*place)], []
+        self.patch(journal, "close_sealed", lambda _group, file: sealed.append(file))  # until the next checkpoint
+        self.append(place), self.append(place)
+        self.assertTrue(replica.roll())
+        self.append(place, 33)
+        observed = [
+            consumer.fetch({place: offset}, min_bytes=100 * (offset < 2), max_wait_ms=9999) for offset in (1, 0, 2)
+        ]
+        self.assertEqual(
+            [(ends(rows[place]), fast) for rows, fast in observed], [([2], True), ([1, 2], True), ([3], True)]
+        )
+        sealed.pop().close()
+        rows, is_fast = consumer.fetch({place: 0})
+        self.assertEqual((ends(rows[place]), is_fast), ([1, 2], False))
+
     def test_a_roll_after_the_wait_has_begun(self) -> None:
         """If this failed, a consumer would get the records of whichever file has the descriptor of a closed
         segment (invariant 6)."""

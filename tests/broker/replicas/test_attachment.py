@@ -252,7 +252,7 @@ class AttachingTests(AttachmentCase):
         write(self.replica, record(8, 0))
         self.acknowledge(4)
         self.partitions.make_readable(self.replica)
-        _segment, _commit, unstable, aborted_end = self.extension.set_readable.call_args.args[1]
+        _segment, _commit, unstable, aborted_end, _previous = self.extension.set_readable.call_args.args[1]
         self.assertEqual(([each[:2] for each in unstable], aborted_end), ([(8, 3)], 3))
 
     def test_an_unsynced_record_is_not_reported_as_persisted(self):

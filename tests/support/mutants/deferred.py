@@ -29,7 +29,7 @@ DEFERRED = (
            AttachedReplicas.detach, "self._take_over_deferred(attached)", "pass",
            _by("test_the_batches_of_a_detached_replica_are_synced")),
     Mutant("nobody syncs the deferred batches that the journal refuses",
-           Drain._request_sync, "fast_path.detach_deferred(deferred)", "pass",
+           Drain._request_sync, "fast_path.take_over_deferred(deferred)", "pass",
            _by("test_batches_that_the_journal_refuses_are_synced_in_their_segments")),
     Mutant("deferred batches overtake the writes that wait for a later round",
            Drain._sync_awaited, "self._take_some_writes(fast_path), None", "self._take_some_writes(None), fast_path",
