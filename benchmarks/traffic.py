@@ -1,7 +1,7 @@
 """The benchmark of record: keyed records on many partitions, with consumer groups, beside Apache Kafka and the C limit.
 
     python benchmarks/traffic.py [--systems nebula,limit] [--loads 100:2000,16:2000:8] [--client java]
-                                 [--json FILE] [--plot FILE.svg]
+                                 [--json FILE] [--plot FILE.svg] [--curve FILE.svg]
 
 Three nodes and the load generator run on this machine. The topic has replication factor 3, and a record is acknowledged
 after fsync. A load is PARTITIONS:RATE[:GROUPS]: four producers send RATE records per second together, or with 0 as many
@@ -18,7 +18,8 @@ Each measurement has a new cluster. The systems take turns within a round, and t
 A measurement counts only if every record was acknowledged and consumed, and no node has ended. "cores" is the CPU time
 of the nodes together. Above 2 % of steal time, the hypervisor's pauses hide those of the systems. `--plot` draws the
 latency over time in each load's last round, and needs matplotlib. "worst p99" is that of the worst minute; it and
-"MB grown" need a measurement of at least two minutes.
+"MB grown" need a measurement of at least two minutes. `--curve` draws the latency against the rate of the loads, beside
+the disk's limit. "Python %" is the share of the produce requests that the fast path has not handled.
 
 "behind" is the median time by which consumption follows the acknowledgement, and "its growth" the change of that lag
 during the measurement. If there is a lag, and it grows by over half a second, the rate is not sustained, and stands in
@@ -51,7 +52,8 @@ from peers.loads import NoFigure
 from peers.network import on_equal_terms, tcp
 from peers.sync_control import SyncControl
 from peers.systems import MissingProgram
-from peers.traffic.clusters import SYSTEMS, TOPIC, start_cluster
+from peers.traffic.clusters import SYSTEMS, TOPIC, count_produces, start_cluster
+from peers.traffic.disk_limit import disk_bytes_per_s
 from peers.traffic.disturbances import AWAY, disturbing
 from peers.traffic.generators import CLIENTS, Measurement, Plan, Result, command_of, generate
 from peers.traffic.shapes import COPIES, Load, parse_loads
@@ -81,8 +83,9 @@ HEADINGS = (
     "e2e max",
     "steal %",
     "control p99",
+    "Python %",
 )
-DECIMALS = (0, 1, 1, 1, 1, 1, 1, 2, 2, 0, 0, 0, 1, 0, 1, 1, 1, 1, 1)
+DECIMALS = (0, 1, 1, 1, 1, 1, 1, 2, 2, 0, 0, 0, 1, 0, 1, 1, 1, 1, 1, 1)
 HEADER = f"\n{'load':<15}{'system':<13}" + "".join(f"{heading:>12}" for heading in HEADINGS)
 LONG_RUNS_ONLY = ("worst p99", "MB grown")
 MAX_STEAL_PERCENT = 2.0
@@ -101,7 +104,7 @@ def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -
     :raises NodeEnded: a node has ended.
     """
     folder = Path(tempfile.mkdtemp(dir=build))
-    wrapper, control = WRAPPER if options.turns else (), SyncControl()
+    wrapper, control, counts = WRAPPER if options.turns else (), SyncControl(), list[float]()
     try:
         with closing(start_cluster(system, folder, load, options.sync_delay_ms, options.nodes, wrapper)) as cluster:
             if load.meanwhile == "catch-up":
@@ -125,15 +128,23 @@ def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -
                     disturbing(load.meanwhile, cluster, plan.seconds / 3) as reached,
                     control.running(folder) if options.control else nullcontext(),
                 ):
-                    command = command_of(options.client, build)
+                    command = command_of(load.client or options.client, build)
+
+                    def note(moment: str) -> None:
+                        counts.extend([] if load.meanwhile else count_produces(cluster))
+                        reached(moment)
+
                     pids = cluster.pids[:-1] if load.meanwhile == "failover" else cluster.pids  # those that stay
-                    measurement = generate(command, plan, pids, folder / "generator.log", reached)
+                    measurement = generate(command, plan, pids, folder / "generator.log", note)
             finally:
                 cluster.check()
         if options.turns:
             print(f"\n{load.name}:", "\n".join(report_turns(folder, *measurement.period)))
         control_ms = control.p99_ms(*(at + time.time() - time.monotonic() for at in measurement.period))
-        return measurement._replace(result=measurement.result._replace(control_p99_ms=control_ms or 0))
+        result = measurement.result._replace(control_p99_ms=control_ms or 0)
+        if counts and (requests := counts[2] - counts[0]):
+            result = result._replace(python_percent=100 * (1 - (counts[3] - counts[1]) / requests))
+        return measurement._replace(result=result)
     finally:
         shutil.rmtree(folder)
         os.sync()  # the next measurement is not to pay for this one's writeback
@@ -147,6 +158,8 @@ def row(load: str, system: str, result: Result) -> str:
         cells |= dict.fromkeys(LONG_RUNS_ONLY, "-")
     if not result.control_p99_ms:
         cells["control p99"] = "-"
+    if result.python_percent < 0:
+        cells["Python %"] = "-"
     if result.behind_ms and result.behind_growth_ms > MAX_GROWTH_MS:
         cells["records/s"] = f"({cells['records/s']})"
     return f"{load:<15}{system:<13}" + "".join(f"{cell:>12}" for cell in cells.values())
@@ -164,6 +177,7 @@ def parse_options() -> argparse.Namespace:
     parser.add_argument("--sync-delay-ms", default=0.0, type=float, help="added to each sync, as on a cloud disk")
     parser.add_argument("--json", type=Path, help="write the results of all rounds to this file")
     parser.add_argument("--plot", type=Path, help="draw the latency over time into this file")
+    parser.add_argument("--curve", type=Path, help="draw the latency against the rate into this file")
     parser.add_argument("--nodes", default=3, type=int, choices=(1, 3), help="of each cluster")
     parser.add_argument("--turns", action="store_true", help="list the longest turns of the nodes' event loops")
     parser.add_argument("--control", action="store_true", help="time a plain loop of fdatasync beside the systems")
@@ -182,7 +196,7 @@ def parse_options() -> argparse.Namespace:
     ):
         parser.error("the system limit and the loads catch-up and failover need three nodes")
     for load in options.loads:
-        if load.plan and options.client != CLIENTS[0]:
+        if load.plan and not load.client and options.client != CLIENTS[0]:
             parser.error(f"the shape {load.name} needs --client {CLIENTS[0]}")
         if not any(map(load.runs_on, options.systems)):
             parser.error(f"none of these systems can run {load.name}")
@@ -200,13 +214,14 @@ def check_numbers(parser: argparse.ArgumentParser, options: argparse.Namespace) 
 
 def check_outputs(parser: argparse.ArgumentParser, options: argparse.Namespace) -> None:
     """Refuse files that could not be written after the measurements."""
-    for path in filter(None, (options.json, options.plot)):
+    for path in filter(None, (options.json, options.plot, options.curve)):
         if path.is_dir() or not path.parent.is_dir() or not os.access(path if path.exists() else path.parent, os.W_OK):
             parser.error(f"cannot write {path}: name a writable file in an existing directory")
-    if options.plot and options.plot.suffix not in (".svg", ".png", ".pdf"):
-        parser.error("--plot must end in .svg, .png or .pdf")
-    if options.plot and find_spec("matplotlib") is None:
-        parser.error("--plot needs matplotlib (pip install matplotlib)")
+    for option, path in ("--plot", options.plot), ("--curve", options.curve):
+        if path and path.suffix not in (".svg", ".png", ".pdf"):
+            parser.error(f"{option} must end in .svg, .png or .pdf")
+        if path and find_spec("matplotlib") is None:
+            parser.error(f"{option} needs matplotlib (pip install matplotlib)")
 
 
 def main() -> int:
@@ -215,6 +230,8 @@ def main() -> int:
         try:
             command_of(options.client, Path(name))  # Go downloads its modules, which it cannot do in a private network
             versions = [f"{system}: {SYSTEMS[system].version(Path(name))}" for system in options.systems]
+            for client in {load.client for load in options.loads} - {""}:
+                command_of(client, Path(name))
             if any(COPIES in load.other_topics for load in options.loads):
                 streams_classpath()
         except MissingProgram as missing:
@@ -241,9 +258,11 @@ def main() -> int:
             else:
                 results.setdefault((load.name, system), []).append(result)
                 print(row(load.name, system, result), file=sys.stderr)
+        disk_limit = disk_bytes_per_s(build, options.loads[0].partitions) if options.curve else 0
     print(HEADER)
-    for (name, system), rounds in results.items():
-        print(row(name, system, Result(*map(median, zip(*rounds, strict=True)))))
+    medians = {key: Result(*map(median, zip(*rounds, strict=True))) for key, rounds in results.items()}
+    for (name, system), result in medians.items():
+        print(row(name, system, result))
     print(
         f"\nLatencies in ms. {options.client}, {os.cpu_count()} cores, TCP {tcp()}, load average "
         f"{os.getloadavg()[1]:.1f}"
@@ -262,6 +281,11 @@ def main() -> int:
         from peers.traffic.plot import draw_timelines
 
         draw_timelines(timelines, options.plot)
+    if options.curve and medians:
+        from peers.traffic.plot import draw_curves
+
+        print(f"A loop that writes and syncs {options.loads[0].partitions} files: {disk_limit / 1e6:.0f} MB/s")
+        draw_curves(medians, disk_limit / options.size / options.nodes, options.curve)
     return 1 if failures else 0
 
 

@@ -36,7 +36,8 @@ public class Traffic {
 
     static void consume(int group, CountDownLatch assigned) {
         Map<String, Object> config = Map.of("bootstrap.servers", plan.get("brokers").asText(), "group.id", "group-" + group,
-            "auto.commit.interval.ms", 1000, "heartbeat.interval.ms", 500, "auto.offset.reset", "earliest");
+            "auto.commit.interval.ms", 1000, "heartbeat.interval.ms", 500, "auto.offset.reset", "earliest",
+            "enable.auto.commit", !plan.get("commit_each").asBoolean());
         var consumer = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer());
         consumer.subscribe(List.of(plan.get("topic").asText()), new ConsumerRebalanceListener() {
             public void onPartitionsRevoked(Collection<TopicPartition> partitions) {}
@@ -46,18 +47,23 @@ public class Traffic {
             }
         });
         while (true) {
-            for (var record : consumer.poll(Duration.ofSeconds(1))) {
+            var records = consumer.poll(Duration.ofSeconds(1));
+            for (var record : records) {
                 long due = ByteBuffer.wrap(record.value()).getLong();
                 consumedInTime.addAndGet(isMeasured(nowUs()) ? 1 : 0);
                 if (isMeasured(due)) {
                     consumed.add(nowUs() - due);
                 }
             }
+            if (plan.get("commit_each").asBoolean() && !records.isEmpty()) {
+                consumer.commitAsync();
+            }
         }
     }
 
     static void produce(long start) {
-        Map<String, Object> config = Map.of("bootstrap.servers", plan.get("brokers").asText(), "linger.ms", 1);
+        Map<String, Object> config = Map.of("bootstrap.servers", plan.get("brokers").asText(), "linger.ms", 1,
+            "batch.size", plan.get("batch_bytes").asInt());
         var random = new Random();
         long rate = plan.get("rate").asLong(), producers = plan.get("producers").asLong();
         byte[] template = new byte[plan.get("size").asInt()];

@@ -1,9 +1,11 @@
 """The systems that `benchmarks/traffic.py` measures: three nodes, or one, with one topic."""
 
 import os
+import re
 import socket
 from pathlib import Path
 from typing import Any
+from urllib.request import urlopen
 
 from nebula.ports import HostPort
 from nebula.testing.processes import free_base
@@ -21,6 +23,7 @@ from peers.systems import (
 from peers.traffic.shapes import Load
 
 TOPIC = "traffic"
+PRODUCE_COUNTERS = r'nebula_request_seconds_count\{api="produce"\}', "nebula_lane_publishes_total"
 
 
 class TrafficLimit(PeerSystem):
@@ -109,3 +112,13 @@ def start_cluster(
         if load.configs.keys() & {"retention.bytes", "cleanup.policy"}:
             attributes["settings"]["RETENTION_CHECK"] = "1"
     return type(name, (SYSTEMS[name],), attributes)(folder, fsync=True)
+
+
+def count_produces(cluster: PeerSystem) -> list[float]:
+    """The produce requests of all nodes so far, and those of them on the fast path. Empty unless the nodes say."""
+    if cluster.name not in ("nebula", "release"):
+        return []
+    nodes = cluster.nodes  # type: ignore[attr-defined]
+    urls = [f"http://127.0.0.1:{nodes.port(name) + 3000}/metrics" for name in nodes.names]
+    text = "".join(urlopen(url, timeout=30).read().decode() for url in urls)
+    return [sum(map(float, re.findall(rf"^{name} (\S+)$", text, re.M))) for name in PRODUCE_COUNTERS]

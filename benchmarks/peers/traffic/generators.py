@@ -51,6 +51,8 @@ class Plan(NamedTuple):
     """The number of different keys; 0 for no limit."""
     transaction_ms: int = 0
     commit_each: bool = False
+    """Whether the consumers commit after each poll. Java's generator knows this and the next, and does not wait."""
+    batch_bytes: int = 16384
     share: bool = False
     prefetch: int = 0
     has_backlog: bool = False
@@ -93,6 +95,8 @@ class Result(NamedTuple):
     """The share of the time in which the hypervisor kept the machine's cores."""
     control_p99_ms: float = 0
     """The latency of `SyncControl`; 0 without one."""
+    python_percent: float = -1
+    """The share of the produce requests that Python has handled; -1 for other systems."""
 
 
 class Measurement(NamedTuple):

@@ -22,6 +22,8 @@ class Load(NamedTuple):
     producers: int = PRODUCERS
     meanwhile: str = ""
     """The name of the nodes' other work during the measurement, in `disturbances.py`."""
+    client: str = ""
+    """The only generator that can run it, if that is not franz-go."""
 
     @property
     def other_topics(self) -> dict[str, int]:
@@ -62,6 +64,8 @@ SHAPES = {
         Load("retention-1m", 16, 20_000, configs={"retention.bytes": "20000000", "segment.bytes": "1048576"}),
         Load("retention-100", 100, 20_000, configs={"retention.bytes": "2000000", "segment.bytes": "1048576"}),
         Load("segments-100", 100, 20_000, configs={"segment.bytes": "1048576"}),
+        Load("segments-1g", 100, 60_000, configs={"segment.bytes": str(1 << 30)}),
+        Load("open-messaging", 100, 30_000, plan={"commit_each": True, "batch_bytes": 131072}, client="java"),
         *(Load(name, meanwhile=name) for name in ("new-topic", "backup", "catch-up", "monitored")),
         Load("monitored-1000", 1000, meanwhile="monitored"),
         Load("first-writes", 1500, plan={"warm_up_s": 0}),
