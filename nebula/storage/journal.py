@@ -443,11 +443,13 @@ class NodeJournal:
         self._wanted_bytes = max(self._wanted_bytes, wanted)
 
     def checkpoint_if_half_full(self) -> None:
-        """Begin a checkpoint and let the ring grow, if half of it is in use."""
+        """Begin a checkpoint if half of the usable space is in use. Let the ring grow if half of all its space is."""
         if self._spread_sync is not None:
             self._spread_sync.keep_up()
         elif not self._checkpointing and 2 * self.ring.share_taken() >= self._threshold:
-            self._wanted_bytes = max(self._wanted_bytes, min(GROWTH_FACTOR * self.ring.size, self._settings.max_bytes))
+            if 2 * self.ring.used >= self._threshold * self.ring.size:
+                grown = min(GROWTH_FACTOR * self.ring.size, self._settings.max_bytes)
+                self._wanted_bytes = max(self._wanted_bytes, grown)
             self.checkpoint()
             self._grow()
 

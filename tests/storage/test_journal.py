@@ -791,6 +791,15 @@ class DiskSpaceTests(JournalTestCase):
         self.assertEqual(sizes, [16, 20, 32])
         self.assert_survives(node)
 
+    def test_a_nearly_empty_ring_does_not_grow(self) -> None:
+        """If this failed, space that is added while the frames wrap around would cause more growth."""
+        node = Follower(self.disk, journal=replace(SETTINGS, initial_bytes=8 * BLOCK_BYTES))
+        node.write(1)
+        self.patch(node.journal.ring, "share_taken", lambda _used_before=0: 0.9)
+        node.journal.checkpoint_if_half_full()
+        node.write(1)
+        self.assertEqual((node.journal.checkpoints > 0, node.journal.ring.size), (True, 8 * BLOCK_BYTES))
+
     def test_the_ring_grows_with_the_load(self) -> None:
         """If this failed, every start would write the largest ring, or a busy node would checkpoint all the time."""
         node = Follower(self.disk, journal=replace(SETTINGS, initial_bytes=2 * BLOCK_BYTES))
