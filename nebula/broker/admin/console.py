@@ -38,7 +38,7 @@ from nebula.broker.admin.jobs.actions import JobActions
 from nebula.broker.admin.jobs.listing import JobLister
 from nebula.broker.admin.jobs.operations import job_operations
 from nebula.broker.admin.leader_calls import LeaderCalls, with_retries
-from nebula.broker.admin.merged_events import MergedEvents
+from nebula.broker.admin.merged_events import MergedEvents, recent_changes
 from nebula.broker.admin.node_actions import NodeRemoval
 from nebula.broker.admin.partition_search import PartitionSearcher
 from nebula.broker.admin.permissions import AclHandlers, needed
@@ -94,6 +94,7 @@ from nebula.broker.health.monitoring.group_reports import GroupReports
 from nebula.broker.health.monitoring.node_report import NodeReporter
 from nebula.broker.health.monitoring.report_rounds import ReportRounds
 from nebula.broker.health.monitoring.traffic_history import sum_traffic
+from nebula.broker.health.monitoring.types import Event
 from nebula.broker.kafka.api_table import Calls
 from nebula.broker.kafka.connection import ANONYMOUS, Caller
 from nebula.broker.lifecycle.operations import AdminOperation, AdminReport, ReportAcl
@@ -305,8 +306,10 @@ class Console(NodeService):
 
         def begin(tell: SendMessage) -> Callable[[], None]:
             def send_if_permitted(name: str, event_id: str, data: Mapping[str, object]) -> None:
-                if name == "answer" or self._readers.sees(reader, Resource.CLUSTER, CLUSTER_NAME):
-                    tell(name, event_id, data)  # events reveal all topics and groups
+                readers, event = self._readers, cast(Event, data) if name == "event" else None
+                sees_cluster = readers.sees(reader, Resource.CLUSTER, CLUSTER_NAME)
+                if name == "answer" or (sees_cluster and readers.sees_event(reader, event)):
+                    tell(name, event_id, data)
 
             stream.tell = send_if_permitted
             self._rounds.fresh().addCallback(lambda _none: self._streams.add(stream))
@@ -439,16 +442,16 @@ class PathHandlers:
         self._cluster = ClusterHandlers(snapshot, health)
         pace = partial(Pace, turns)
         self._topics = TopicHandlers(snapshot, lambda: self._groups.readers(pace()))
-        history, raft = HistoryHandlers(snapshot, calls, time.time), RaftHandlers(snapshot)
+        history, raft = HistoryHandlers(snapshot, calls, readers, time.time), RaftHandlers(snapshot)
         self._pages: ApiPages = {
             "cluster": lambda _query, reader: self._overview(reader),
             "me": lambda _query, reader: me(reader),
             "stop": lambda query, _reader: health.check_stop(self._nodes(query)),
             "nodes": lambda _query, _reader: self._cluster.nodes(),
-            "map": lambda query, _reader: raft.map(query, pace()),
-            "raft": lambda query, _reader: raft.rows(query),
+            "map": lambda query, reader: raft.map(query, self._topic_filter(reader), pace()),
+            "raft": lambda query, reader: raft.rows(query, self._topic_filter(reader)),
             "topics": self._topic_rows,
-            "tiers": lambda query, _reader: tiers.rows(query, pace()),
+            "tiers": lambda query, reader: tiers.rows(query, self._topic_filter(reader), pace()),
             "schedules": schedules.rows,
             "mirrors": lambda query, _reader: mirrors(mirror_statuses, query),
             "mirrored": lambda query, _reader: mirrored(mirror_statuses, query),
@@ -459,13 +462,17 @@ class PathHandlers:
                 snapshot,
                 lambda node: calls.ask(node, list_open_transactions),
                 self._groups.readers(pace()),
-                lambda name: readers.sees(reader, Resource.TRANSACTIONAL_ID, name),
+                partial(readers.sees, reader),
                 query,
             ),
-            "history": lambda query, _reader: history.history(query, pace()),
-            "timeline": lambda query, _reader: timeline(events.events(), query),
-            "events": lambda query, _reader: {
-                "entries": [each.as_stream_event for each in events.after(query_text(query, "after"))]
+            "history": lambda query, reader: history.history(query, reader, pace()),
+            "timeline": lambda query, reader: timeline(self._visible_events(reader), query),
+            "events": lambda query, reader: {
+                "entries": [
+                    each.as_stream_event
+                    for each in events.after(query_text(query, "after"))
+                    if readers.sees_event(reader, each.event)
+                ]
             },
             "rights": lambda query, _reader: permissions.list_acls(query, pace()),
             "users": lambda query, reader: permissions.users(query, reader, pace()),
@@ -503,8 +510,14 @@ class PathHandlers:
         now: ResponseTime = {"at": self._wall_ms() / 1000, "last_event": self._events.event_id}
         return {**now, **answer}
 
+    def _topic_filter(self, reader: Caller) -> Callable[[str], bool]:
+        return partial(self._readers.sees, reader, Resource.TOPIC)
+
+    def _visible_events(self, reader: Caller) -> Iterator[Event]:
+        return filter(partial(self._readers.sees_event, reader), self._events.events())
+
     async def _topic_rows(self, query: Query, reader: Caller) -> TopicsResponse:
-        return await self._topics.rows(query, partial(self._readers.sees, reader, Resource.TOPIC), Pace(self._turns))
+        return await self._topics.rows(query, self._topic_filter(reader), Pace(self._turns))
 
     async def _topic(self, name: str, _query: Query, reader: Caller) -> TopicResponse:
         """A topic, with those of its groups that the reader may know of."""
@@ -512,6 +525,7 @@ class PathHandlers:
         response["groups"] = [
             row for row in response["groups"] if self._readers.sees(reader, Resource.GROUP, row["group"])
         ]
+        response["configs"] = self._readers.visible_configs(reader, Resource.TOPIC, name, response["configs"])
         topic = self._snapshot.state.topics.topics.get(name)
         is_open = topic is not None and not topic.copies_offsets
         is_permitted = self._permissions_of(reader)["writes"] and self._readers.writes(reader, name)
@@ -536,6 +550,7 @@ class PathHandlers:
     async def _group(self, name: str, query: Query, reader: Caller) -> GroupResponse:
         is_current = query_text(query, "current") == "1"
         response = await self._groups.one(name, is_current)
+        response["configs"] = self._readers.visible_configs(reader, Resource.GROUP, name, response["configs"])
         await self._failures.add_to(response, reader, is_current)
         return response
 
@@ -556,16 +571,16 @@ class PathHandlers:
         return await self._jobs.page(group, query, reader)
 
     def _overview(self, reader: Caller) -> ClusterResponse:
-        snapshot = self._snapshot
+        snapshot, sees_all = self._snapshot, self._readers.sees_all(reader)
         return {
             "cluster": self._identity.cluster,
             "seen_from": snapshot.me,
             "version": __version__,
             **self._cluster.cluster(),
             "history": sum_traffic(node_snapshot.traffic_samples for node_snapshot in snapshot.nodes.values()),
-            "worst_lag": self._groups.worst(),
+            "worst_lag": self._groups.worst(partial(self._readers.sees, reader, Resource.GROUP)),
             "groups_incomplete": self._groups.incomplete() or self._groups.unmeasured(),
-            "lately": self._events.recent_changes(),
+            "lately": self._events.recent_changes() if sees_all else recent_changes(self._visible_events(reader)),
             "console": self._permissions_of(reader),
         }
 
@@ -618,12 +633,12 @@ class HistoryHandlers:
     """The handler of /api/history: the cluster at a past moment and the events since,
     from the archives of all nodes."""
 
-    def __init__(self, snapshot: ClusterSnapshot, calls: PeerCalls, wall_s: Callable[[], float]) -> None:
-        self._snapshot = snapshot
-        self._calls = calls
-        self._wall_s = wall_s
+    def __init__(
+        self, snapshot: ClusterSnapshot, calls: PeerCalls, readers: ConsoleUsers, wall_s: Callable[[], float]
+    ) -> None:
+        self._snapshot, self._calls, self._readers, self._wall_s = snapshot, calls, readers, wall_s
 
-    async def history(self, query: Query, pace: Pace) -> HistoryResponse:
+    async def history(self, query: Query, reader: Caller, pace: Pace) -> HistoryResponse:
         """The cluster at `at`, and the events of the seconds after it."""
         now = self._wall_s()
         at = query_time(query, "at", now)
@@ -632,7 +647,8 @@ class HistoryHandlers:
         names = list(self._snapshot.nodes)
         archives = dict(zip(names, await gatherResults([self._one(name, at, until) for name in names]), strict=True))
         kept_from = [archive.kept_from for archive in archives.values() if archive.kept_from is not None]
-        events = [event for archive in archives.values() for event in archive.events]
+        events = (event for archive in archives.values() for event in archive.events)
+        visible = filter(partial(self._readers.sees_event, reader), events)
         gaps: list[MemoryGap] = [
             {"node": name, "from": gap[0], "until": gap[1]}
             for name, archive in archives.items()
@@ -642,8 +658,8 @@ class HistoryHandlers:
             "at": at,
             "until": until,
             "kept_from": min(kept_from, default=None),
-            "map": await self._map(archives, pace),
-            "events": sorted(events, key=lambda event: event["ts"]),
+            "map": await self._map(archives, reader, pace),
+            "events": sorted(visible, key=lambda event: event["ts"]),
             "gaps": gaps,
         }
 
@@ -658,7 +674,7 @@ class HistoryHandlers:
 
         return Deferred.fromCoroutine(ask())
 
-    async def _map(self, archives: dict[NodeName, ArchivedPeriod], pace: Pace) -> MapResponse:
+    async def _map(self, archives: dict[NodeName, ArchivedPeriod], reader: Caller, pace: Pace) -> MapResponse:
         """Two letters for each partition that there is now, as in /api/map."""
         is_complete = all(archive.led is not None for archive in archives.values())
         leaders: dict[tuple[str, int], str] = {}
@@ -667,7 +683,7 @@ class HistoryHandlers:
                 leaders[key] = SEVERAL if key in leaders else DIGITS[column % len(DIGITS)]
         topics: dict[str, TopicLetters] = {}
         async for name, topic in pace.through(sorted(self._snapshot.state.topics.topics.items()), 6):
-            if name not in INTERNAL:
+            if name not in INTERNAL and self._readers.sees(reader, Resource.TOPIC, name):
                 row = [
                     leaders.get((name, index), NOBODY if is_complete else UNHEARD)
                     for index in range(len(topic.partitions))

@@ -11,6 +11,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from twisted.python.failure import Failure
 
 from nebula.broker.admin.tables import BadRequest, not_caught_up
+from nebula.broker.health.monitoring.types import Event
 from nebula.broker.kafka.connection import ANONYMOUS, Caller, KafkaConnection, RefusedBatches
 from nebula.broker.replicas.commit_budget import BudgetAccount
 from nebula.broker.security.clients.authentication import CERTIFICATE, Authenticator
@@ -207,6 +208,23 @@ class ConsoleUsers:
         """Whether the reader may see any resource of this type, existing or not."""
         return self._authorizer.somewhere(reader, Operation.DESCRIBE, resource)
 
+    def sees_all(self, reader: Caller) -> bool:
+        """Whether no topic or group is hidden from the reader, not even a deleted one."""
+        everywhere = self._authorizer.everywhere
+        return all(everywhere(reader, Operation.DESCRIBE, each) for each in (Resource.TOPIC, Resource.GROUP))
+
+    def sees_event(self, reader: Caller, event: Event | None) -> bool:
+        """Whether the reader may know of all that an event names. The text of an action may name anything."""
+        if event is None or event["kind"] == "console":
+            return event is None or self.sees_all(reader)
+        if event["kind"] == "group":
+            return self.sees(reader, Resource.GROUP, event["group"] or "")
+        topic = (event["group"] or "").rpartition("-")[0]  # empty for a node, and for the controller
+        return not topic or self.sees(reader, Resource.TOPIC, topic)
+
+    def visible_configs[Row](self, reader: Caller, resource: Resource, name: str, rows: list[Row]) -> list[Row]:
+        return rows if self._authorizer.may(reader, Operation.DESCRIBE_CONFIGS, resource, name) else []
+
     def writes(self, reader: Caller, topic: str) -> bool:
         """Whether the reader may publish to this topic."""
         return self._authorizer.may(reader, Operation.WRITE, Resource.TOPIC, topic)
@@ -222,7 +240,7 @@ class ConsoleUsers:
         try:
             yield
         except BadRequest as error:
-            if error.status == 404 and not self.sees(reader, Resource.CLUSTER, CLUSTER_NAME):
+            if error.status == 404 and not self.sees_all(reader):
                 error.remedy = ""
             raise
 

@@ -166,13 +166,14 @@ class GroupHandlers:
                 by_topic.setdefault(topic, []).append({"group": row["group"], "lag": records, "seconds": seconds})
         return by_topic
 
-    def worst(self) -> WorstLag | None:
+    def worst(self, may_see: Callable[[str], bool]) -> WorstLag | None:
         """The group with the oldest unread record; None if no group lags.
 
         Coordinators measure at different times. So among groups with a similar lag in seconds, the one with the most
         records is chosen.
         """
-        lagging = [(row["lag"], row["group"], row["seconds"] or 0.0) for _name, row in self._all_groups() if row["lag"]]
+        rows = (row for _name, row in self._all_groups() if may_see(row["group"]))
+        lagging = [(row["lag"], row["group"], row["seconds"] or 0.0) for row in rows if row["lag"]]
         if not lagging:
             return None
         max_seconds = max(seconds for _records, _group, seconds in lagging)

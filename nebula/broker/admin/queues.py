@@ -13,6 +13,7 @@ from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.view import ClusterView
 from nebula.broker.health.monitoring.types import GroupPartition
 from nebula.broker.process.clock import DatedClock
+from nebula.broker.queues.letter_topics import default_letter_topic
 from nebula.broker.queues.partition_manager import LedSharePartitions
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
@@ -21,7 +22,6 @@ from nebula.cluster.shares import RecordState, SharePartition, ShareRefused
 from nebula.cluster.shares.records import UNKNOWN, ShareKey
 from nebula.cluster.shares.spans import GIVEN_UP_STATES
 from nebula.model import NebulaError, NodeName, TopicPartition
-from nebula.records.letters import letter_topic
 
 MAX_PARTITIONS = 500
 """Partitions of one group that are counted. A page that is open asks once a second."""
@@ -118,6 +118,7 @@ async def queue_report(
     leaders = sorted({leader for leader, *_topic in by_leader})
     requests = [*(ask_leader(*each) for each in by_leader), *map(ask_for_limits, leaders)]
     await gatherResults([Deferred.fromCoroutine(each) for each in requests])
+    own = cluster.state.group_configs.get(group, {})
     return {
         "ready": totals["ready"],
         "ready_is_exact": False,
@@ -128,6 +129,5 @@ async def queue_report(
         "partitions": sorted(rows, key=lambda row: (row["topic"], row["partition"])),
         "limits": sorted(limits),
         "uncounted": len(partitions) - len(rows),
-        "dead_letter_topic": cluster.state.group_configs.get(group, {}).get(LETTERS_TO.name, letter_topic(group))
-        or None,
+        "dead_letter_topic": own.get(LETTERS_TO.name, default_letter_topic(group, cluster)) or None,
     }

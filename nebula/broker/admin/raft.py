@@ -1,6 +1,6 @@
 """The handlers of /api/raft and /api/map: each partition, and each replica's report on itself."""
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import cast
 
 from nebula.broker.admin.responses.partitions import (
@@ -46,13 +46,13 @@ class RaftHandlers:
     def __init__(self, snapshot: ClusterSnapshot) -> None:
         self._snapshot = snapshot
 
-    async def map(self, query: Query, pace: Pace) -> MapResponse:
+    async def map(self, query: Query, may_see: Callable[[str], bool], pace: Pace) -> MapResponse:
         """Two letters for each partition."""
         snapshot = self._snapshot
         numbers = {name: number for number, name in enumerate(snapshot.nodes)}
         topics: dict[str, TopicLetters] = {}
         async for name, topic in pace.through(sorted(snapshot.state.topics.topics.items()), 6):
-            if name not in INTERNAL or query_text(query, "internal"):
+            if (name not in INTERNAL or query_text(query, "internal")) and may_see(name):
                 pairs = [letters(health, numbers) for health in snapshot.of_topic(topic)]
                 topics[name] = {
                     "leaders": "".join(leader for leader, _ in pairs),
@@ -77,9 +77,10 @@ class RaftHandlers:
             if (not topic or health.expected.topic == topic) and (internal or health.expected.topic not in INTERNAL)
         ]
 
-    def rows(self, query: Query) -> RaftResponse:
+    def rows(self, query: Query, may_see: Callable[[str], bool]) -> RaftResponse:
         """The partitions that are asked for, with their replicas, and the links between the nodes."""
-        chosen, search_text = self._chosen(query), query_text(query, "q").lower()
+        chosen = [each for each in self._chosen(query) if not each.expected.topic or may_see(each.expected.topic)]
+        search_text = query_text(query, "q").lower()
         matching = [health for health in chosen if search_text in health.expected.name.lower()]
         matching.sort(key=lambda health: (health.expected.topic or "", health.expected.partition or 0))
         if not query_text(query, "sort"):  # without sorting, only the page's rows need to be built

@@ -40,11 +40,11 @@ class TierHandlers:
         self._url = url
         self._ask = ask
 
-    async def rows(self, query: Query, pace: Pace) -> TiersResponse:
+    async def rows(self, query: Query, may_see: Callable[[str], bool], pace: Pace) -> TiersResponse:
         """The list of tiered topics."""
         state = self._snapshot.state
         used = (state.topics.by_id.get(topic_id) for topic_id in state.tiered)
-        topics = [topic for topic in used if topic is not None and is_tiered(topic.configs)]
+        topics = [topic for topic in used if topic is not None and is_tiered(topic.configs) and may_see(topic.name)]
         reports = await self._gather(topics, "")
         summaries: list[TieredTopicRow] = []
         all_partitions: list[TieredPartitionRow] = []

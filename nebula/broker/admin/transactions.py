@@ -2,6 +2,7 @@
 Coordinators report the open transactions, and leaders the partitions that these block."""
 
 from collections.abc import Awaitable, Callable, Mapping
+from functools import partial
 from heapq import nlargest
 
 from twisted.internet.defer import Deferred, gatherResults
@@ -17,6 +18,7 @@ from nebula.broker.admin.tables import table
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
 from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.health.monitoring.health_checks import HANGING_TRANSACTION_S, HealthChecks
+from nebula.cluster.access.acls import Resource
 from nebula.cluster.topics import INTERNAL
 from nebula.model import NebulaError, NodeName
 
@@ -59,12 +61,12 @@ async def transactions(
     snapshot: ClusterSnapshot,
     ask: Callable[[NodeName], Awaitable[LocalTransactions]],
     all_readers: Awaitable[Mapping[str, list[TopicReader]]],
-    may_see: Callable[[str], bool],
+    may_see: Callable[[Resource, str], bool],
     query: Query,
 ) -> TransactionsResponse:
     """The list of open transactions.
 
-    `all_readers` has the groups of each topic. `may_see` returns whether the reader may see a transactional ID.
+    `all_readers` has the groups of each topic. `may_see` returns whether the reader may see a resource.
     """
     readers = await all_readers
     reports = await open_everywhere(snapshot, ask)
@@ -74,12 +76,17 @@ async def transactions(
     for seconds, producer, topic, index in (row for each in reports.values() for row in each["held"]):
         state = "Hanging" if seconds >= HANGING_TRANSACTION_S else "Unknown"
         row = rows.setdefault(producer, _transaction(str(producer), producer, state, seconds, None))
-        if topic not in INTERNAL and len(row["holds_up"]) < MAX_LISTED_NAMES:
+        if topic not in INTERNAL and may_see(Resource.TOPIC, topic) and len(row["holds_up"]) < MAX_LISTED_NAMES:
             row["holds_up"] = sorted([*row["holds_up"], f"{topic}-{index}"])
             groups = (each["group"] for each in readers.get(topic, [])[:MAX_LISTED_NAMES])
-            row["groups"] = sorted({*row["groups"], *groups})[:MAX_LISTED_NAMES]
+            row["groups"] = sorted({*row["groups"], *filter(partial(may_see, Resource.GROUP), groups)})[
+                :MAX_LISTED_NAMES
+            ]
     numbers, page = table(
-        (row for row in rows.values() if may_see(row["transaction"])), "transaction", query, "-open_s"
+        (row for row in rows.values() if may_see(Resource.TRANSACTIONAL_ID, row["transaction"])),
+        "transaction",
+        query,
+        "-open_s",
     )
     silent = [name for name in snapshot.nodes if name not in reports]
     incomplete = f"{' and '.join(silent)} did not report open transactions." if silent else None

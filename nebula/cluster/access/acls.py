@@ -347,6 +347,11 @@ class Acls:
         denied = _DeniedNames(self._rules_for(requester, operation, resource, allow=False))
         return any(not denied.has(rule) for rule in self._rules_for(requester, operation, resource, allow=True))
 
+    def everywhere(self, requester: Requester, operation: Operation, resource: Resource) -> bool:
+        """Whether the requester may perform the operation on every resource of this type, existing or not."""
+        allowed, denied = (self._rules_for(requester, operation, resource, allow) for allow in (True, False))
+        return any(rule.pattern is Pattern.LITERAL and rule.name == "*" for rule in allowed) and not any(denied)
+
     def _rules_for(self, requester: Requester, operation: Operation, resource: Resource, allow: bool) -> Iterator[Rule]:
         """The rules that allow, or deny, the operation to the requester on any resource of this type."""
         operations = (operation, Operation.ALL, *(IMPLIED_BY.get(operation, ()) if allow else ()))

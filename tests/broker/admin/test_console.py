@@ -19,10 +19,11 @@ from nebula.broker.admin.chaos import Chaos
 from nebula.broker.admin.console import Console
 from nebula.broker.admin.console_users import ConsoleUsers, CredentialsRequired
 from nebula.broker.admin.event_archive import EventArchive, led_by
-from nebula.broker.admin.groups import GroupHandlers
+from nebula.broker.admin.groups import GroupDetails, GroupHandlers
 from nebula.broker.admin.partition_search import PartitionSearcher
 from nebula.broker.admin.relay import KafkaRelay
 from nebula.broker.admin.responses.changes import ACTIONS, ActionResponse
+from nebula.broker.admin.responses.paths import ApiPages
 from nebula.broker.admin.responses.records import SearchLine
 from nebula.broker.admin.retention_preview import RetentionPreview
 from nebula.broker.admin.tables import BadRequest
@@ -338,7 +339,7 @@ class ConsoleTests(ConsoleCase):
             answers = GroupHandlers(
                 mock.Mock(reporting={"n1"}, nodes={"n1": mock.Mock(groups=rows)}), mock.Mock(), mock.Mock()
             )
-            self.assertEqual(answers.worst()["group"], "a")
+            self.assertEqual(answers.worst(bool)["group"], "a")
 
     def test_unknown_names(self) -> None:
         """If this fails, a misspelt name causes a traceback, or an empty page without a hint."""
@@ -796,6 +797,49 @@ class RightsTests(ConsoleCase):
         self.assertEqual(self.failureResultOf(self.fired("topics", "salarie"), BadRequest).value.remedy, "")
         for name in ("salaries", "nothing"):
             self.assertEqual(self.refused("topic-configure", topic=name, preview=True).status, 403, name)
+
+    def test_no_page_names_a_hidden_topic(self) -> None:
+        """If this failed, the permission to describe the cluster would reveal a topic, and who has published to it."""
+        self.enter("root", "a:b")
+        self.act("publish", topic="salaries", value="v")
+        for topic in "salaries", "orders":
+            self.events.emit("raft", "elected", group=f"{topic}-0", from_="n2", to="n1")
+        self.events.emit("group", "rebalanced", group="salaries-readers", cause="a member has joined")
+        self.node.step_on(5)
+
+        def rule(resource: Resource, name: str, allow: bool = True) -> Rule:
+            return Rule("User:alice", "*", Operation.DESCRIBE, resource, Pattern.LITERAL, name, allow)
+
+        def pages_with(name: str) -> set[str]:
+            streamed = list[Any]()
+            stop = self.console.follow({}, "", self.me)(lambda _name, _place, data: streamed.append(data))
+            self.node.step_on(1), stop()
+            paths = ApiPages.__annotations__.keys() - {"stop", "may", "timeline", "mirrored", "rights", "users"}
+            responses = {path: self.get(path) for path in paths} | {"stream": streamed}
+            return {path for path, response in responses.items() if name in json.dumps(response)}
+
+        self.assertLessEqual({"raft", "map", "events", "history", "cluster", "stream"}, pages_with("salaries"))
+        for rules in (
+            (rule(Resource.CLUSTER, CLUSTER_NAME),),
+            (rule(Resource.TOPIC, "*"), rule(Resource.TOPIC, "salaries", allow=False)),
+        ):
+            self.node.submit(AddRules(rules))
+            self.enter("alice", "secret")
+            self.assertEqual(pages_with("salaries"), set())
+            self.assertLessEqual({"raft", "map", "events", "history", "stream"}, pages_with("orders"))
+
+    def test_configs_need_their_permission(self) -> None:
+        """If this failed, the console would show configs that DescribeConfigs refuses."""
+        self.enter("root", "a:b")
+        self.act("group-reset", group="g", topic="orders", to={"0": 0})
+        self.node.step_on(5)
+        configs = GroupDetails.configs
+        self.patch(GroupDetails, "configs", lambda details, name, _protocol: configs(details, name, "share"))
+        self.enter("alice", "secret")
+        for operation, is_shown in (Operation.DESCRIBE, False), (Operation.DESCRIBE_CONFIGS, True):
+            for path, resource, name in ("topics", Resource.TOPIC, "orders"), ("groups", Resource.GROUP, "g"):
+                self.node.submit(AddRules((Rule("User:alice", "*", operation, resource, Pattern.LITERAL, name, True),)))
+                self.assertEqual(bool(self.get(path, name)["configs"]), is_shown, path)
 
     def test_guesses(self) -> None:
         """If this failed, passwords could be guessed here without limit or report,

@@ -166,7 +166,7 @@ class GroupResponse(GroupSummary):
     waits_for: Annotated[list[str], "members that a rebalance is waiting for"]
     waits_s: Annotated[float | None, "the maximum remaining wait"]
     history: Annotated[LagSeries, "the lag of the last hour"]
-    configs: Annotated[list[ConfigRow], "the configs that apply to its protocol"]
+    configs: Annotated[list[ConfigRow], "those of its protocol; empty without `describe-configs`"]
     queue: Annotated[QueueReport | None, "only for share groups"]
     restrictions: Annotated[RestrictionsRow | None, "only for share groups"]
     failures: Annotated[GroupFailures | None, "its dead letters and waiting retries"]

@@ -75,7 +75,7 @@ class TopicResponse(TypedDict):
     groups: Annotated[list[TopicReader], "the groups that consume it, limited to those that you may see"]
     has_schedules: Annotated[bool, "whether it has a schedule topic"]
     may_publish: Annotated[bool, "whether you may publish to it from this console"]
-    configs: Annotated[list[ConfigRow], "sorted by name"]
+    configs: Annotated[list[ConfigRow], "sorted by name; empty without `describe-configs`"]
 
 
 class RetentionStatus(TypedDict):

@@ -73,7 +73,7 @@ const Groups = ({ topic }) => topic.groups.length ? html`<${Table} caption=${`Gr
 /** @param {{topic: any, writes: boolean}} props */
 function Settings({ topic, writes }) {
   const [deletion, setDeletion] = useState(null); // it keeps the ID, because another topic may take the name meanwhile
-  return html`<${Configs} kind="topic" name=${topic.topic} configs=${topic.configs} writes=${writes} />
+  return html`${topic.configs.length ? html`<${Configs} kind="topic" name=${topic.topic} configs=${topic.configs} writes=${writes} />` : html`<p class="empty">To see this topic's configs, you need the permission describe-configs.</p>`}
     ${writes && (!topic.internal || topic.topic.startsWith("__schedules.")) && html`<p class="row" style="margin-top:20px"><button type="button" class="grave" onClick=${() => setDeletion({ topic: topic.topic, id: topic.id })}>Delete this topic</button></p>`}
     ${deletion && html`<${Ask} title=${`Delete ${topic.topic}`} name="topic-delete" press="Delete all its records" grave close=${() => setDeletion(null)} body=${deletion} done=${() => (location.hash = "#/topics")} />`}`;
 }

@@ -140,6 +140,11 @@ class Authorizer:
             self._decisions[key] = is_allowed
         return is_allowed
 
+    def everywhere(self, caller: Caller, operation: Operation, resource: Resource) -> bool:
+        """Whether the caller may perform the operation on every resource of this type, existing or not."""
+        is_exempt = not self.enabled or caller.principal in self.super_users
+        return is_exempt or self.fresh().everywhere(requester(caller), operation, resource)
+
     def denied(self, caller: Caller, operation: Operation, resource: Resource, name: str) -> str:
         """Write a denial to the audit log, and return the error message for the client."""
         self.audit.denied(caller, operation.name, f"{resource.name}:{name}")
