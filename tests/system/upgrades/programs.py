@@ -56,6 +56,16 @@ print(json.dumps(told, sort_keys=True))
 """  # noqa: E501
 """All of that, as JSON. Of a compacted topic only the last record of each key counts."""
 
+RECORDS = """
+import sys
+from nebula.client import NebulaClient
+
+with NebulaClient.at(sys.argv[1], timeout=120) as client:
+    rows = client.consume(sys.argv[2], until_end=True)
+    print({(each.partition, each.offset): (each.key, each.value, tuple(each.headers), each.timestamp) for each in rows})
+"""
+"""The records of a topic by partition and offset, as a Python literal."""
+
 ACCESS = """
 import ssl, sys
 from nebula.client import NebulaClient

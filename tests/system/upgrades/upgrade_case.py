@@ -5,6 +5,7 @@ import subprocess
 import sys
 import urllib.error
 import urllib.request
+from ast import literal_eval
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -13,11 +14,16 @@ from nebula.client import NebulaClient
 from nebula.ports import Ports
 from nebula.testing.processes import eventually
 from tests.cli.running import nebula
-from tests.system.upgrades.programs import LOAD
-from tests.system.upgrades.releases import MixedCluster, Release
+from tests.system.upgrades.programs import LOAD, RECORDS
+from tests.system.upgrades.releases import MixedCluster, Release, run
 
 LONG_S = 120.0
 """How long the nodes may take for a step: as for a first start, the machine may be busy."""
+
+
+def records_read_by(release: Release | None, brokers: str, topic: str) -> dict[tuple[int, int], tuple[Any, ...]]:
+    """Like `tests.backup.test_backup.records`, with the client of a release."""
+    return literal_eval(run(release, RECORDS, brokers, topic))
 
 
 class Load:
