@@ -9,9 +9,10 @@ from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from generators import APPENDICES
 from tests.support import ROOT
 from tests.system.manual.pages import DOCS, site_text
-from tests.system.upgrades.releases import RELEASES
+from tests.system.upgrades.releases import RELEASES, run
 
 TIER = "gate"
 NEEDS = ("git",)
@@ -30,6 +31,8 @@ CODE = re.compile(r"^ *```.*?^ *```$|(?<=\n\n)(?: {4}[^\n]*\n)+|`[^`]+`", re.M |
 NAME = re.compile(r"(?<![\w/])(?:/\w+(?:[.-]\w+)*)+|(?<![\w-])-{0,2}\w+(?:[.-]\w+)*")
 OURS = re.compile(r"NEBULA_|Nebula[A-Z]|nebula[._]")
 """Variables, alerts, headers and markers, not all of which are in the list of public names."""
+PRINT_APPENDICES = "import generators; print(*map(generators.appendix, generators.APPENDICES))"
+"""The pages that only the manual's site has in full."""
 
 
 def names(text: str) -> set[str]:
@@ -59,7 +62,10 @@ class KeptNameTests(SynchronousTestCase):
         the manual without a word to its users."""
         release = Path(RELEASES[-1].path)
         pages = [release / "README.md", *(release / "docs").rglob("*.md")]
-        before = [page.read_text(encoding="utf-8") for page in pages if page.stem not in FOR_CONTRIBUTORS]
+        before = [
+            page.read_text(encoding="utf-8") for page in pages if page.stem not in {*FOR_CONTRIBUTORS, *APPENDICES}
+        ]
+        before.append(run(RELEASES[-1], PRINT_APPENDICES))
         public_list = (release / "docs/public-api.txt").read_text(encoding="utf-8")
         self.assertGreater(len(lost_names(before, public_list, [])), 1000)
 
