@@ -1,21 +1,33 @@
 """One node of each release stores what it can, and is killed.
 The checkout must find all of it in that data directory, although its first starts crash too."""
 
+import json
+from pathlib import Path
+from typing import Any
+
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import NebulaClient
 from nebula.levels import NEWEST, OLDEST
 from tests.cli.running import nebula
 from tests.system.upgrades.crashes import migrate_with_crashes
-from tests.system.upgrades.releases import RELEASES, Release
+from tests.system.upgrades.releases import RELEASES, Release, of_level, run
 from tests.system.upgrades.values.comparison import differences
-from tests.system.upgrades.values.runs import GateNode, Observations, observation, stored
+from tests.system.upgrades.values.runs import GateNode, observation
 from tests.system.upgrades.values.steps import FILLING, program
 
 TIER = "gate"
 
-QUOTAS, SHARE_GROUPS, TRANSACTIONS, HTTP_DATA = 2, 3, 3, 4
+SHARE_GROUPS, TRANSACTIONS, HTTP_DATA, GROUP_CONFIG_CALLS = 3, 3, 4, 4
 """The levels of the first releases with these features."""
+CONTENTS = Path(__file__).with_name("values") / "contents.py"
+START_AT_EARLIEST = """
+import sys
+from nebula.client import NebulaClient
+
+with NebulaClient.at(sys.argv[1], timeout=60) as client:
+    client.alter_group_configs("workers", {"share.auto.offset.reset": "earliest"})
+"""
 
 END_TRANSACTIONS = program("commit and abort transactions", """
 import contextlib
@@ -28,25 +40,16 @@ with NebulaClient.at("127.0.0.1:7001", transactional_id="bank") as bank:
 """, since=TRANSACTIONS)  # fmt: skip
 
 
-def contents(node: GateNode) -> Observations:
-    """The node's records, schemas, committed offsets, configs, quotas and pending schedules."""
-    with NebulaClient(node.bootstrap, timeout=60) as client:
-        found = stored(client)
-        configs = client.topic_configs("state")
-        found["configs"] = [configs[name].value for name in ("cleanup.policy", "retention.ms")]
-        if node.release.level >= QUOTAS:
-            found["quotas"] = client.quotas()
-        if node.release.level >= 6:  # the first with schedules
-            found["schedules"] = [(each.id, each.at) for each in client.schedules("later")[0].next]
-    return found
+def contents(node: GateNode) -> dict[str, Any]:
+    """What the node has stored, as the client of the release that it runs reads it."""
+    return json.loads(run(node.releases["n1"], CONTENTS.read_text(), node.bootstrap, str(node.release.level)))
 
 
 class StoredDataTests(SynchronousTestCase):
     def fill(self, node: GateNode) -> None:
         """Run the steps that store data. A release before 0.2.0 refuses those whose features it lacks."""
         if node.release.level == SHARE_GROUPS:  # its new share groups start at the end, where no job would arrive
-            with NebulaClient(node.bootstrap, timeout=60) as client:
-                client.alter_group_configs("workers", {"share.auto.offset.reset": "earliest"})
+            run(of_level(GROUP_CONFIG_CALLS), START_AT_EARLIEST, node.bootstrap)
         steps = [step for step in (*FILLING, END_TRANSACTIONS) if step.since <= node.release.level]
         for step, result in zip(steps, node.play(steps), strict=True):
             if node.release.level >= HTTP_DATA or step in (FILLING[0], END_TRANSACTIONS):

@@ -2,6 +2,7 @@
 
 - `steps`: what is stored.
 - `player`: runs steps with the code of one release.
-- `runs`: the node, and the records and offsets that it has stored.
+- `runs`: the node.
+- `contents`: prints what the node has stored, with the client of one release.
 - `comparison`: finds the differences.
 """

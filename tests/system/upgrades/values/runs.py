@@ -1,4 +1,4 @@
-"""Runs steps on a node of a release, and reads what the node has stored."""
+"""Runs steps on a node of a release."""
 
 import json
 import os
@@ -8,11 +8,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-from nebula.client import NebulaClient
 from nebula.ports import Ports
-from nebula.records.lines import as_text
-from nebula.records.schedules import DELIVERY_ID
-from nebula.schemas.store import SCHEMAS_TOPIC
 from tests.support import ROOT
 from tests.system.upgrades.releases import MixedCluster, Release
 from tests.system.upgrades.values.steps import Step
@@ -21,7 +17,6 @@ PLAYER = Path(__file__).with_name("player.py")
 SETTINGS = {"PARTITIONS": "1", "OFFSETS_PARTITIONS": "1", "RETENTION_CHECK": "86400"}
 """One partition makes the places of records predictable. Retention would
 delete the records with old timestamps in a slow run."""
-Observations = dict[str, Any]
 
 
 class GateNode(MixedCluster):
@@ -64,37 +59,6 @@ class GateNode(MixedCluster):
         )
         assert done.returncode == 0, done.stderr[-3000:]
         return json.loads(done.stdout)
-
-
-def stored(client: NebulaClient) -> Observations:
-    """The committed records of each topic, and the committed offsets of each group."""
-    found: Observations = {}
-    for topic in client.topics(internal=True):
-        if topic == SCHEMAS_TOPIC:  # only the last value of each key has a meaning
-            found[f"records of {topic}"] = {
-                as_text(each.key): as_text(each.value) for each in client.consume(topic, until_end=True)
-            }
-        elif not topic.startswith("__"):
-            rows = sorted(client.consume(topic, until_end=True), key=lambda each: (each.partition, each.offset))
-            found[f"records of {topic}"] = [
-                {
-                    "place": [each.partition, each.offset],
-                    "timestamp": each.timestamp,
-                    "key": as_text(each.key),
-                    "value": as_text(each.value),
-                    "headers": [
-                        [name, "random" if name == DELIVERY_ID else as_text(value)]
-                        for name, value in each.headers
-                        if not name.startswith("dead.")
-                    ],
-                    "origin": {name: as_text(value) for name, value in each.headers if name.startswith("dead.")},
-                }
-                for each in rows
-            ]
-    for group in client.groups():
-        offsets = client.group_offsets(group.name)
-        found[f"offsets of {group.name}"] = sorted([*place, offset] for place, offset in offsets.items())
-    return found
 
 
 def observation(_step: Step, result: dict[str, Any]) -> dict[str, Any]:
