@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 from urllib.request import Request, urlopen
 
-from nebula.levels import OLDEST
+from nebula.levels import OLDEST, OLDEST_VERSION
 from tests.support.tiers import in_tier
 from tests.system.upgrades.programs import READ, WRITE
 from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, of_level, run
@@ -32,7 +32,8 @@ class MigrationTests(UpgradeCase):
         release = self.cluster.releases[name]
         self.cluster.stop(name)
         before = self.files(name)
-        self.assert_ends(name, None, "(?s)NEB-1212 n. and n. still run .*stop all nodes.*one node at a time to 0.7.0")
+        advice = f"stop all nodes.*one node at a time to {OLDEST_VERSION}"
+        self.assert_ends(name, None, f"(?s)NEB-1212 n. and n. still run .*{advice}")
         self.assertTrue(self.files(name) == before, "the refused start has changed a file")
         self.cluster.releases[name] = release
         self.cluster.restart(name)
@@ -42,6 +43,10 @@ class MigrationTests(UpgradeCase):
             self.cluster.stop(name)
             self.cluster.releases[name] = None
         self.cluster.start()
+
+    def level(self) -> int:
+        with self.client() as client:
+            return client.report("levels")["finalized"]
 
     def check(self, release: Release) -> None:
         self.start(release)
@@ -59,7 +64,7 @@ class MigrationTests(UpgradeCase):
 
     @in_tier("gate")
     def test_the_latest_release_that_needs_it(self) -> None:
-        """If this failed, a rolling upgrade from 0.6.0 would ruin a node, or the documented one would lose data."""
+        """If this failed, a rolling upgrade from 0.7.0 would ruin a node, or the documented one would lose data."""
         self.check(of_level(OLDEST - 1))
 
     def test_earlier_releases(self) -> None:
@@ -69,13 +74,21 @@ class MigrationTests(UpgradeCase):
             self.cluster.close()
 
     def test_an_upgrade_that_was_never_finalized(self) -> None:
-        """If this failed, one new node would finalize a cluster whose other nodes may still be rolled back."""
+        """If this failed, one new node would finalize a cluster whose other nodes may still be rolled back,
+        or the stopped cluster would not be migrated with its data."""
         self.start(of_level(OLDEST - 1))
-        for name in self.cluster.names:
-            self.change(name, of_level(OLDEST))
+        cluster, unfinalized = self.cluster, of_level(OLDEST)
+        for name in cluster.names:
+            self.change(name, unfinalized)
+        run(unfinalized, WRITE, cluster.bootstrap)
+        before = run(unfinalized, READ, cluster.bootstrap)
+        self.assertEqual(self.level(), OLDEST - 1)
         self.assert_refused("n1")
         self.migrate()
+        self.assertEqual(self.level(), OLDEST)
+        self.assertEqual(run(None, READ, cluster.bootstrap), before)
         self.finish()
+        self.assertEqual(cluster.surprises(), [])
 
     def test_a_secured_cluster_and_a_node_without_peers(self) -> None:
         """If this failed, the first node of a grown cluster would not find the others, or could not ask with TLS."""
