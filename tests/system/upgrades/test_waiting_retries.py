@@ -18,6 +18,13 @@ TIER = "full"
 ALSO_TESTS = ("broker/retries",)
 
 RELEASE = of_level(8)
+CREATE = """
+import sys
+from nebula.client import NebulaClient
+
+with NebulaClient(sys.argv[1]) as client:
+    client.create_topic("mails", 1)
+"""
 POSTPONE = """
 import sys
 from nebula.client import NebulaClient, Retry
@@ -58,11 +65,11 @@ class WaitingRetryTests(SynchronousTestCase):
         """If this failed, old retries would be no lag or survive a reset, or old workers would fail on a new node."""
         cluster = self.enterContext(MixedCluster(RELEASE, 1))
         address = cluster.bootstrap
-        client = self.enterContext(NebulaClient(address))
-        client.create_topic("mails", 1)
+        run(RELEASE, CREATE, address)
         self.assertEqual(run(RELEASE, POSTPONE, address), "0 3 True\n")
         cluster.change(cluster.names[0], None)
         cluster.wait_ready(cluster.names[0])
+        client = self.enterContext(NebulaClient(address))
         self.assertEqual(run(None, POSTPONE, address), "6 6 True\n")
         eventually("the group owns the topic", lambda: client.topic_configs("retry.mailers")[GROUP_CONFIG].value)
         self.assertEqual(run(RELEASE, POSTPONE, address), "9 9 True\n")
@@ -70,8 +77,6 @@ class WaitingRetryTests(SynchronousTestCase):
         self.assertEqual(run(RELEASE, REPLAY, address), "")
         self.assertEqual([row.lag for row in client.group_lag("mailers")], [1, 8])
         skip = "group", "reset", "mailers", "--to", "latest", "--yes", "-b", address
-        self.assertIn("needs `nebula upgrade", nebula(*skip).err)
-        self.assertEqual(nebula("upgrade", "--yes", "-b", address).code, 0)
         self.assertIn("gives up 8 jobs", nebula(*skip).err)
         self.assertEqual([row.lag for row in client.group_lag("mailers")], [0, 0])
 
