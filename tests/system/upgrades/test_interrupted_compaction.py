@@ -2,6 +2,7 @@
 
 import os
 import signal
+from ast import literal_eval
 from pathlib import Path
 
 from twisted.trial.unittest import SynchronousTestCase
@@ -9,7 +10,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula import NebulaClient
 from nebula.testing.processes import eventually
 from tests.support import ROOT
-from tests.system.upgrades.releases import RELEASES, MixedCluster, Release
+from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, run
 from tests.system.upgrades.upgrade_case import LONG_S
 
 TIER = "full"
@@ -32,6 +33,17 @@ sys.addaudithook(audit)
 MOMENTS = ".cleaned", ".log"
 """The suffix of the file that is about to be renamed or removed: a rewritten segment, or one that it replaces."""
 KEYS, RECORDS = 20, 60
+FILL = f"""
+import sys
+from nebula.client import NebulaClient
+
+with NebulaClient.at(sys.argv[1], timeout=120) as client:
+    client.create_topic("state", 1, 1, {{"segment.bytes": "1024"}})
+    for number in range({RECORDS}):
+        client.publish("state", str(number % {KEYS}), str(number).rjust(300))
+    print([(each.offset, each.key, each.value) for each in client.consume("state", until_end=True)])
+    client.alter_topic_configs("state", {{"cleanup.policy": "compact", "segment.bytes": "100000"}})
+"""
 
 
 class KilledNode(MixedCluster):
@@ -60,12 +72,7 @@ class KilledNode(MixedCluster):
 class InterruptedCompactionTests(SynchronousTestCase):
     def interrupt(self, node: KilledNode) -> list[tuple[int, bytes | None, bytes | None]]:
         """Fill a topic with small segments, and let the node die as it merges them. Return the records."""
-        with NebulaClient(node.bootstrap, timeout=LONG_S) as client:
-            client.create_topic("state", 1, 1, {"segment.bytes": "1024"})
-            for number in range(RECORDS):
-                client.publish("state", str(number % KEYS), f"{number:300}")
-            written = self.records(client)
-            client.alter_topic_configs("state", {"cleanup.policy": "compact", "segment.bytes": "100000"})
+        written = literal_eval(run(node.releases["n1"], FILL, node.bootstrap))
         self.assertEqual(node.processes["n1"].wait(LONG_S), -signal.SIGKILL)
         return written
 

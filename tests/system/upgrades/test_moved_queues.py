@@ -3,20 +3,18 @@ The checkout finds the records and the jobs in that release's data directories, 
 
 import json
 import threading
-from functools import partial
+from ast import literal_eval
 from pathlib import Path
 
 from nebula import NebulaClient
 from nebula.client import Message
-from nebula.model import TopicPartition
 from nebula.testing import Broker
-from nebula.testing.processes import eventually
 from tests.backup.test_backup import records
 from tests.cli.running import SCRIPT, nebula
 from tests.support.s3_server import shared_server
-from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, run
-from tests.system.upgrades.test_tiers import TIERED
-from tests.system.upgrades.upgrade_case import LONG_S, UpgradeCase
+from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, of_level, run
+from tests.system.upgrades.test_tiers import ARCHIVE, TIERED
+from tests.system.upgrades.upgrade_case import LONG_S, UpgradeCase, records_read_by
 
 TIER = "full"
 NEEDS = ("s3",)
@@ -24,7 +22,45 @@ ALSO_TESTS = ("backup", "broker/retries")
 
 BACKUPS, DELAYED_RELEASES, SHARE_SPANS, TIER_METADATA, RETRY_TOPICS, MOVES_WITHOUT_OFFSETS = 3, 4, 5, 6, 7, 9
 """The levels of the first releases with these features."""
+MOVING_CLIENT = 2
+"""The level of the first release whose client can move a partition."""
 WAITING = [b"b", b"d"]
+CREATE = """
+import json, sys
+from nebula.client import NebulaClient
+
+with NebulaClient.at(sys.argv[1], timeout=120) as client:
+    client.create_topic(sys.argv[2], 1, 1, json.loads(sys.argv[3]))
+    client.publish_many(sys.argv[2], [(None, each) for each in "abcd"])
+"""
+MOVE = """
+import sys, time
+from nebula.client import NebulaClient
+from nebula.model import TopicPartition
+
+brokers, topic = sys.argv[1:]
+
+def replicas():
+    return list(client.describe_topic(topic, offsets=False).partitions[0].replicas)
+
+with NebulaClient.at(brokers, timeout=120) as client:
+    before = client.offsets(topic)[0]
+    target = min({each.id for each in client.nodes()}.difference(replicas()))
+    client.move_replicas({TopicPartition(topic, 0): [target]})
+    while replicas() != [target] or client.moving():
+        time.sleep(0.1)
+    print(client.offsets(topic)[0] != before)
+"""
+"""Moves a topic's partition to another node, and prints whether that has changed its offsets."""
+PREPARE_GROUPS = f"""
+import sys
+from nebula.client import NebulaClient
+
+with NebulaClient.at(sys.argv[1], timeout=120) as client:
+    client.reset_group("archive", "mails", 4)
+    if int(sys.argv[2]) >= {DELAYED_RELEASES}:
+        client.alter_group_configs("mailers", {{"share.auto.offset.reset": "earliest"}})
+"""
 POSTPONE = """
 import json, sys, threading
 from nebula.client import NebulaClient, Retry
@@ -64,32 +100,22 @@ class MovedQueueTests(UpgradeCase):
     def fill(self, release: Release) -> None:
         """Store four jobs, let a group read them, move their partition, and postpone two. Move a tiered topic too."""
         topics = {"mails": {}, "clicks": TIERED} if release.level >= TIER_METADATA else {"mails": {}}
-        with self.client() as client:
-            for name, configs in topics.items():
-                client.create_topic(name, 1, 1, configs)
-                client.publish_many(name, [(None, each) for each in "abcd"])
-                self.move(client, name)
-                has_taken_offsets = client.offsets(name)[0][1] > 4
-                self.assertEqual(has_taken_offsets, release.level < MOVES_WITHOUT_OFFSETS)
-            client.reset_group("archive", "mails", 4)
-            if "clicks" in topics:
-                end = client.publish("clicks", None, "after the move")["offset"] + 1
-                leader = client.describe_topic("clicks", offsets=False).partitions[0].leader
-                status = partial(client.report, "tier/topics/clicks", node=leader)
-                eventually("the clicks have left the disk", lambda: status()["partitions"][0]["local_start"] == end)
-            self.before = {name: records(client, name) for name in topics}
-            if release.level >= DELAYED_RELEASES:
-                client.alter_group_configs("mailers", {"share.auto.offset.reset": "earliest"})
-                program = POSTPONE if release.level >= RETRY_TOPICS else DELAY
-                self.assertEqual(json.loads(run(release, program, self.cluster.bootstrap)), [*"abcd"])
+        brokers = self.cluster.bootstrap
+        for name, configs in topics.items():
+            run(release, CREATE, brokers, name, json.dumps(configs))
+            has_taken_offsets = self.move(of_level(max(release.level, MOVING_CLIENT)), name)
+            self.assertEqual(has_taken_offsets, release.level < MOVES_WITHOUT_OFFSETS)
+        run(release, PREPARE_GROUPS, brokers, str(release.level))
+        if "clicks" in topics:
+            run(release, ARCHIVE, brokers, seconds=LONG_S)
+        self.before = {name: records_read_by(release, brokers, name) for name in topics}
+        if release.level >= DELAYED_RELEASES:
+            program = POSTPONE if release.level >= RETRY_TOPICS else DELAY
+            self.assertEqual(json.loads(run(release, program, brokers)), [*"abcd"])
 
-    def move(self, client: NebulaClient, topic: str) -> None:
-        def replicas() -> list[int]:
-            return list(client.describe_topic(topic, offsets=False).partitions[0].replicas)
-
-        target = min({each.id for each in client.nodes()}.difference(replicas()))
-        client.move_replicas({TopicPartition(topic, 0): [target]})
-        eventually("the partition has moved", lambda: replicas() == [target] and not client.moving(), LONG_S)
+    def move(self, release: Release | None, topic: str) -> bool:
+        """Move a partition with the client of a release, and return whether that has taken offsets."""
+        return literal_eval(run(release, MOVE, self.cluster.bootstrap, topic, seconds=LONG_S))
 
     def assert_records(self, client: NebulaClient, *topics: str) -> None:
         for name in topics or self.before:
@@ -118,9 +144,7 @@ class MovedQueueTests(UpgradeCase):
         """Check the data directories, and that a further move takes no offset."""
         with self.client() as client:
             self.assertEqual([row.lag for row in client.group_lag("archive")], [0])
-            offsets = client.offsets("mails")
-            self.move(client, "mails")
-            self.assertEqual(client.offsets("mails"), offsets)
+            self.assertFalse(self.move(None, "mails"))
             self.assert_records(client)
             if release.level >= DELAYED_RELEASES:
                 self.assert_retries_run(client)

@@ -2,24 +2,39 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula import NebulaClient
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.backup.test_backup import records
 from tests.cli.running import SCRIPT, nebula
 from tests.support.s3_server import shared_server
 from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, of_level, run
+from tests.system.upgrades.upgrade_case import LONG_S, records_read_by
 
 TIER = "full"
 NEEDS = ("s3",)
 ALSO_TESTS = ("broker/tiers",)
 
+TIER_ONLY = 10
+"""The level of the first release that needs `--tier-only` to restore without a backup."""
 TIERED = {
     "remote.storage.enable": "true",
     "retention.ms": "-1",
     "local.retention.ms": "1",
     "nebula.tier.upload.ms": "200",
 }
+ARCHIVE = f"""
+import sys, time
+from nebula.client import NebulaClient
+
+with NebulaClient.at(sys.argv[1], timeout=120) as client:
+    if "clicks" not in client.topics():
+        client.create_topic("clicks", 1, 1, {TIERED})
+    end = client.publish("clicks", "k", "v")["offset"] + 1
+    leader = client.describe_topic("clicks", offsets=False).partitions[0].leader
+    while [row["local_start"] for row in client.report("tier/topics/clicks", node=leader)["partitions"]] != [end]:
+        time.sleep(0.1)
+"""
+"""Publishes a record to a tiered topic, and waits until it has left the disk."""
 
 
 class TierUpgradeTests(SynchronousTestCase):
@@ -32,16 +47,10 @@ class TierUpgradeTests(SynchronousTestCase):
         self.cluster = MixedCluster(release, 1)
         self.cluster.add_settings({"TIER": self.url, "TIER_KEYS_FILE": self.server.keys_file, "RETENTION_CHECK": "0.2"})
         self.enterContext(self.cluster)
-        self.client = self.enterContext(NebulaClient(self.cluster.bootstrap))
-        self.client.create_topic("clicks", 1, 1, TIERED)
         self.archive()
 
     def archive(self) -> None:
-        end = self.client.publish("clicks", "k", "v")["offset"] + 1
-        eventually(
-            "the record has left the disk",
-            lambda: [row["local_start"] for row in self.client.report("tier/topics/clicks")["partitions"]] == [end],
-        )
+        run(self.cluster.releases["n1"], ARCHIVE, self.cluster.bootstrap, seconds=LONG_S)
 
     def change(self, *releases: Release | None) -> None:
         """Run the node with each release in turn, and archive a record with each."""
@@ -80,8 +89,10 @@ class TierUpgradeTests(SynchronousTestCase):
                 "-c",
                 "remote.storage.enable=false",
             )
-            run(release, SCRIPT, "backup", "restore", self.url, *options, *(() if release else ["--tier-only"]))
-            self.assertEqual(records(new.client(), "clicks"), records(self.client, "clicks"))
+            flags = ["--tier-only"] if release is None or release.level >= TIER_ONLY else []
+            run(release, SCRIPT, "backup", "restore", self.url, *options, *flags)
+            stored = records_read_by(self.cluster.releases["n1"], self.cluster.bootstrap, "clicks")
+            self.assertEqual(records(new.client(), "clicks"), stored)
 
     def test_the_bucket_is_adopted(self) -> None:
         """If this failed, an upgrade from 0.3.0 would stop uploads, or leave the old objects without a description."""
@@ -93,8 +104,8 @@ class TierUpgradeTests(SynchronousTestCase):
         self.assert_restorable(None)
 
     def test_the_id_object_and_description_are_kept(self) -> None:
-        """If this failed, the checkout would refuse a bucket of 0.4.0 to 0.6.0, or could not restore from it."""
-        for level in 6, 7, 8:
+        """If this failed, the checkout would refuse a bucket of 0.4.0 to 0.7.0, or could not restore from it."""
+        for level in 6, 7, 8, 9:
             self.upgrade(of_level(level))
 
     def test_a_bucket_of_the_latest_release(self) -> None:
