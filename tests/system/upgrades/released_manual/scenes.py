@@ -97,9 +97,9 @@ def own_nodes(_terminal: Terminal) -> Edits:
     yield {}
 
 
-def with_topics(topics: str, nodes: int = 1) -> Callable[[Terminal], Edits]:
+def with_topics(topics: str) -> Callable[[Terminal], Edits]:
     def scene(terminal: Terminal) -> Edits:
-        with cluster(terminal, nodes, topics):
+        with cluster(terminal, topics=topics):
             yield {}
 
     return scene
@@ -176,6 +176,12 @@ def recovery(terminal: Terminal) -> Edits:
         yield folders
 
 
+def scaling(terminal: Terminal) -> Edits:
+    """The page's last commands move replicas to the node that an earlier section has drained."""
+    with cluster(terminal, 4, "orders"):
+        yield {"$ nebula members remove n4": "$ nebula members undrain n4\n$ nebula members remove n4"}
+
+
 def troubleshooting(terminal: Terminal) -> Edits:
     with cluster(terminal, topics="orders") as client:
         client.reset_group("billing", "orders", "latest")
@@ -183,14 +189,16 @@ def troubleshooting(terminal: Terminal) -> Edits:
 
 
 def celery(terminal: Terminal) -> Edits:
-    """The page's last commands need a worker to have run its program."""
+    """The page's last commands need a worker to have run its program, and its ACLs a cluster with users."""
     [program] = blocks(Path(RELEASES[-1].path, "docs/celery.md").read_text())
-    with cluster(terminal):
+    password = private_file(terminal, "admin.password", PASSWORD)
+    with cluster(terminal), Broker(auth="on", admin_password_file=password) as secured:
+        login = f"NEBULA_USER=admin NEBULA_PASSWORD_FILE={password}"
         (terminal.folder / "tasks.py").write_text(terminal.moved(program.text))
         terminal.run(["python", "tasks.py"])
         with running(terminal, "celery -A tasks worker --loglevel info --concurrency 1") as wait_for:
             wait_for("succeeded")
-            yield {}
+            yield {"nebula acl add": f"{login} nebula acl add -b {secured.bootstrap}"}
 
 
 def examples(terminal: Terminal) -> Edits:
@@ -223,17 +231,15 @@ SCENES: dict[str, Callable[[Terminal], Edits]] = {
     "docs/apply.md": with_authentication,
     "docs/authentication.md": authentication,
     "docs/backup.md": backup,
-    "docs/celery-settings.md": with_authentication,
     "docs/celery.md": celery,
     "docs/erasure.md": with_topics("customers"),
     "docs/examples.md": examples,
     "docs/migration.md": migration,
     "docs/mirroring.md": mirroring,
     "docs/permissions.md": with_authentication,
-    "docs/reassignment.md": with_topics("orders", nodes=4),
     "docs/recovery.md": recovery,
     "docs/retention.md": with_topics("orders"),
-    "docs/scaling.md": with_topics("orders", nodes=4),
+    "docs/scaling.md": scaling,
     "docs/start.md": own_nodes,
     "docs/tiered-storage.md": tiered_storage,
     "docs/troubleshooting.md": troubleshooting,

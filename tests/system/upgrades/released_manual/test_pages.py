@@ -73,7 +73,7 @@ class GateTests(SynchronousTestCase):
         for page, old, new, message in (
             ("client", "until_end=", "until_the_end=", "until_the_end"),
             ("client", "print(", "print('more', ", "the programs printed"),
-            ("security", "--expel", "--banish", "there is no"),
+            ("security", "rotate --yes", "rotate --surely", "there is no"),
         ):
             with self.assertRaisesRegex(AssertionError, message):
                 known = [each for each in BREAKS if each.page == f"docs/{page}.md"]
