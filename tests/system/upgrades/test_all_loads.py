@@ -236,7 +236,8 @@ class AllLoadsTests(UpgradeCase):
     def back_up(self, release: Release) -> None:
         """Make a backup with the command of a release, and remember the records that it must have."""
         self.before = {topic: records(self.admin, topic) for topic in TOPICS}
-        run(release, SCRIPT, "backup", "create", self.backup, "-b", self.cluster.bootstrap)
+        flag = "--partial-transactions"  # the load commits transactions without a pause
+        run(release, SCRIPT, "backup", "create", self.backup, flag, "-b", self.cluster.bootstrap)
 
     def assert_records(self, loads: Loads) -> NebulaClient:
         """Check the records, the mirror and the backup. Return a client of the broker that has the restored backup."""
