@@ -237,6 +237,18 @@ class ExitTests(SynchronousTestCase):
         self.assertRaises(ValueError, session._after_fork_in_child)
         self.assertEqual([session.leave_to_parent.call_count for session in sessions], [1, 1, 1])
 
+    def test_the_start_of_the_thread_is_no_fork(self):
+        """If this failed, a client's first call could close its connections, and fail with `ClientClosed`."""
+        self.start().cancel()
+        self.session._process, process = 0, session.os.getpid()
+
+        def getpid():  # another thread finishes the start while this one compares the IDs
+            self.session._process = process
+            return process
+
+        session.os.getpid = getpid
+        self.assertIs(self.session.live, self.session)
+
     def test_a_fork_without_hooks(self):
         """If this failed, a child of uWSGI would wait for its parent's thread, in a publish or at its exit."""
         future = self.start()
