@@ -22,7 +22,7 @@ LONG_S = 120.0
 
 
 def records_read_by(release: Release | None, brokers: str, topic: str) -> dict[tuple[int, int], tuple[Any, ...]]:
-    """Like `tests.backup.test_backup.records`, with the client of a release."""
+    """The records of a topic by partition and offset, as the client of a release reads them."""
     return literal_eval(run(release, RECORDS, brokers, topic))
 
 
