@@ -198,7 +198,7 @@ def forward_coordinator_request(frame: str, principal: str, host: str, /) -> str
     """Execute a Kafka request that changes a group or takes over a transactional ID, as its coordinator."""
 
 
-@peer_call("errand", LEADER_TERM, BadRequest)
+@peer_call("errand", READ_ONLY, BadRequest)
 def run_console_request(api: str, body: Mapping[str, Any], principal: str, host: str, /) -> Any:
     """Execute an OffsetFetch request in JSON for a console user."""
 

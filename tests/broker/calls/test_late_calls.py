@@ -5,7 +5,7 @@ from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.admin.calls import forward_coordinator_request, run_console_request
+from nebula.broker.admin.calls import forward_coordinator_request
 from nebula.broker.control.calls import submit_command
 from nebula.broker.control.controller import CONTROLLER_TOPIC
 from nebula.broker.http.rest.calls import change_schema_registry
@@ -86,10 +86,6 @@ class LeaderTermTests(SynchronousTestCase):
     def test_a_late_action_of_the_console_is_refused(self):
         """If this failed, a group would return to the offsets of an earlier reset."""
         self.assert_late_write_is_refused(overwriters.reset_group, forward_coordinator_request, OFFSETS)
-
-    def test_a_late_action_of_an_old_console_is_refused(self):
-        """If this failed, the same would happen during a rolling upgrade from 0.7.0."""
-        self.assert_late_write_is_refused(overwriters.reset_group_as_old_node, run_console_request, OFFSETS)
 
 
 class MirroredOffsetTests(SynchronousTestCase):

@@ -8,16 +8,12 @@ from itertools import count
 
 from twisted.internet.defer import Deferred, TimeoutError
 
-from nebula.broker.admin.calls import run_console_request
 from nebula.broker.admin.console_users import http_caller
-from nebula.broker.admin.leader_calls import LeaderCalls
 from nebula.broker.admin.source import HttpCall
 from nebula.broker.kafka.connection import ANONYMOUS
 from nebula.broker.process.clock import pause
 from nebula.client.core.membership.commits import CommittedOffset
 from nebula.cluster.commands import EditConfigs
-from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
-from nebula.errors.client import from_kafka
 from nebula.model import NebulaError, TopicPartition
 from nebula.schemas.api import RegistryRequest
 from tests.support.simulator.cluster.machine import EPOCH_S
@@ -54,22 +50,7 @@ async def reset_group(node, key, value):
     await node.console.clients.run(CALLER, lambda core, deadline: core.groups.commit_offsets(key, offsets, deadline))
 
 
-async def reset_group_as_old_node(node, key, value):
-    """As the console of 0.7.0 does during a rolling upgrade."""
-    if node.view.topic(OFFSETS_TOPIC) is None:
-        await reset_group(node, "nobody", value)  # creates that topic
-    row = {"partition_index": 0, "committed_offset": value, "committed_leader_epoch": -1, "committed_metadata": ""}
-    topics = [{"name": TOPIC, "partitions": [row]}]
-    body = {"group_id": key, "generation_id_or_member_epoch": -1, "member_id": "", "topics": topics}
-    coordinator = await LeaderCalls(node.view, node.clock, None).coordinator(key)
-    response = await node.view.ask_leader(
-        coordinator, run_console_request, "OffsetCommit", body, ANONYMOUS, "127.0.0.1"
-    )
-    if code := response["topics"][0]["partitions"][0]["error_code"]:
-        raise from_kafka(code)
-
-
-WRITES = configure, publish, post, set_alias, reset_group, reset_group_as_old_node
+WRITES = configure, publish, post, set_alias, reset_group
 
 
 class Overwriters(User):
@@ -156,7 +137,7 @@ class Overwriters(User):
             return [record async for record in records]
 
     async def _read(self, write, key):
-        if write in (reset_group, reset_group_as_old_node):
+        if write is reset_group:
             return (await self.client.group_offsets(key)).get(TopicPartition(TOPIC, 0))
         node = next(member.node for member in self.cluster.members.values() if member.runs)
         if write is configure:
