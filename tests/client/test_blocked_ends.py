@@ -2,12 +2,16 @@
 
 from contextlib import ExitStack
 from threading import Timer
+from types import SimpleNamespace
+from unittest import mock
 from urllib.error import HTTPError
 from urllib.request import urlopen
 
 from nebula.broker.http.rest import positions
+from nebula.client.blocking import at_once
 from nebula.client.core.consuming import blocked_ends, offsets
 from nebula.errors import BlockedByTransaction
+from nebula.model import TopicPartition
 from nebula.testing import Broker
 from tests.cli.fake_cluster import CommandCase
 
@@ -81,6 +85,11 @@ class BlockedEndTests(CommandCase):
             with self.assertRaises(HTTPError) as refused:
                 urlopen(f"{self.broker.registry_url}/topics/t/records?{query}")
             self.assertEqual((refused.exception.code, b"open transaction" in refused.exception.read()), (503, True))
+
+    def test_records_that_cannot_be_examined(self):
+        """If this failed, a range would end silently before records that its reader could not fetch."""
+        lookup = SimpleNamespace(fetch=mock.AsyncMock(return_value=None))
+        self.assertEqual(at_once(blocked_ends._first_committed(lookup, TopicPartition("t", 0), 1, 5)), 1)
 
     def test_another_transaction_has_committed(self):
         """If this failed, the records of a later transaction would be missing, or the error would be a timeout."""

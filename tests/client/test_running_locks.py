@@ -3,7 +3,7 @@
 import asyncio
 import threading
 
-from twisted.internet.defer import CancelledError
+from twisted.internet.defer import CancelledError, Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import GiveUp
@@ -82,6 +82,24 @@ class ReclaimTests(QueueCase):
         self.assertEqual(self.warnings("has lost the locks of 1 running job"), 1)
         self.offer(2)
         self.assertEqual(self.handler.started, [0, 1, 2])
+
+    def test_a_lost_job_is_not_reclaimed(self):
+        """If this failed, a handler that is slow to end would take its job back from the worker that has it now."""
+
+        async def ignore_cancellation(handler, job):
+            try:
+                await ManualHandler.__call__(handler, job)
+            except CancelledError:
+                handler.cancelled.append(job.offset)
+            await Deferred()
+
+        self.patch(RecordingHandler, "__call__", ignore_cancellation)
+        self.work()
+        self.leaders.elsewhere = {1}
+        self.world.run(1.0)
+        self.leaders.reclaimed.clear()
+        self.world.run(1.0)
+        self.assertEqual({*map(tuple, self.leaders.reclaimed)}, {(0,)})
 
     def test_failure_waits_for_the_leader(self):
         """If this failed, a job that has moved to another worker would get two dead letters or two retries."""

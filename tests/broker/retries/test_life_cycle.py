@@ -12,9 +12,9 @@ from nebula.client.core.jobs.policy import WaitingPlace
 from nebula.client.core.jobs.queue import source as queue_source
 from nebula.client.core.jobs.queue.retry_topic import RetryTopic
 from nebula.errors import TopicExists
-from nebula.records.letters import COPY_TOPIC_CONFIGS, LETTERS_ALLOWED, spare_letter_topic
+from nebula.records.letters import COPY_TOPIC_CONFIGS, LETTERS_ALLOWED, origin_of, spare_letter_topic
 from nebula.records.resends import job_of_letter
-from nebula.records.retries import GROUP_CONFIG, TOPICS_CONFIG, RetryTopicStatus
+from nebula.records.retries import GROUP_CONFIG, TOPICS_CONFIG, RetryState, RetryTopicStatus
 from tests.support.apis import Api
 from tests.system.simulation.test_job_retries import MAILS, REPORTS, RETRIES, Program, SceneCase
 
@@ -179,6 +179,17 @@ class LetterTests(RetryCase):
         self.postpone_two()
         self.do(self.admin.delete_group(MAILS))
         self.assertEqual(self.letters(), [0, 1])
+
+    def test_a_forged_retry_names_no_record(self):
+        """If this failed, a worker could have a resend copy any record of a topic that it may not read."""
+        self.postpone_two()
+        self.do(self.admin.alter_group_configs(MAILS, {"errors.deadletterqueue.copy.record.enable": "false"}))
+        forged = RetryState("salaries", 0, 7, 0, 1, 1, 0, 0, "").headers([])
+        self.do(self.admin.publish(RETRIES, None, "v", headers=forged))
+        self.do(self.admin.delete_group(MAILS))
+        origins = [origin_of(each.key, each.value, each.headers) for each in self.do(self.read(f"dlq.{MAILS}"))]
+        self.assertEqual(len(origins), 3)
+        self.assertNotIn(("salaries", 7), [each and (each.topic, each.offset) for each in origins])
 
     def test_repeated_jobs_get_no_letters(self):
         """If this failed, a job would run after a replay, and again when its letter is resent."""
