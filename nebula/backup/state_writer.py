@@ -130,9 +130,6 @@ class StateWriter:
                 return differs
             spans = {tp: at.spans for tp, at in positions.items() if at.spans}
             self._cluster.set_share_offsets(group, {tp: at.start for tp, at in positions.items()}, spans)
-            if spans and any(at.spans is None for at in self._cluster.share_positions(group).values()):
-                why = "the cluster supports them only from level 5, so they are delivered again"
-                self.missing[f"the finished and delayed jobs of share group {group} ({why})"] = None
         return differs
 
     # ── the cluster ─────────────────────────────────────────────────────────────────────────────────────────────────

@@ -32,7 +32,7 @@ def total(rates: Iterable[Rate]) -> Rate:
 
 
 def replica_row(row: Sequence[object]) -> ReplicaRow:
-    """Convert a row from JSON, where tuples are lists. A node of an older version may omit the last fields."""
+    """Convert a row from JSON, where tuples are lists."""
     fields: list[Any] = [tuple(each) if type(each) is list else each for each in row]
     fields[_MATCHES] = tuple(map(tuple, fields[_MATCHES]))
     return ReplicaRow(*cast(ReplicaRow, fields))
