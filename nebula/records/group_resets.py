@@ -15,8 +15,7 @@ from itertools import accumulate
 from typing import NamedTuple
 
 from nebula.model import Offset, TopicPartition
-from nebula.records.committed_progress import MAX_METADATA_BYTES, finished_of, metadata_of, unfinished_of
-from nebula.records.committed_retries import decode_retries, encode_retries
+from nebula.records.committed_progress import MAX_METADATA_BYTES, KeyPosition, WorkerCommit
 from nebula.records.job_selection import JobRange
 
 PACKED_SPAN = struct.Struct(">qqbhq")
@@ -48,7 +47,10 @@ ALL_OFFSETS = RecordOffsets((), range(MAX_OFFSET))
 
 
 class PartitionReset(NamedTuple):
-    """A new position, and its effects. The counts are as exact as the `RecordOffsets` with which it was planned."""
+    """A new position, and its effects. The counts are as exact as the `RecordOffsets` with which it was planned.
+
+    If the target lies among the records of a waiting key, `skipped` and `repeated` are upper bounds.
+    """
 
     offset: Offset
     """The first unfinished record at or after the target."""
@@ -75,32 +77,40 @@ def plan_commit_reset(
 
     :param may_keep: false for the targets "earliest" and "latest", which are exact.
     """
-    plan = _plan(committed[0], finished_of(committed), target, may_keep, records)
+    found = WorkerCommit.decode(committed)
+    plan = _plan(committed[0], found.finished(committed[0]), target, may_keep, records)
+    keys = found.keys.values()
+    passed = sum(min(each.records, records.count(each.offset, target)) for each in keys)
+    later = sum(each.records for each in keys if each.offset >= target)
+    plan = plan._replace(skipped=plan.skipped + passed, repeated=max(0, plan.repeated - later))
     if not (may_keep and 0 <= committed[0] < target):
         return plan
-    unfinished, end = unfinished_of(committed)
-    later = sorted(each for each in unfinished if each >= plan.offset)
-    metadata = metadata_of(later, end) if later else ""
-    retries = [each for each in decode_retries(*committed) if each.offset >= plan.offset]
-    return plan._replace(metadata=metadata + encode_retries(plan.offset, retries, MAX_METADATA_BYTES - len(metadata)))
+    rest = found.from_offset(target)
+    offset, metadata = rest.encode()
+    kept = max(0, plan.kept - sum(each.records for each in rest.keys.values()))
+    return plan._replace(offset=offset, metadata=metadata, kept=kept)
 
 
 def skip_records(
     committed: tuple[Offset, str], offsets: set[Offset], records: RecordOffsets = ALL_OFFSETS
 ) -> PartitionReset | None:
     """Plan a consumer group's commit in which these records are finished too. None if its metadata cannot say so."""
-    unfinished, end = unfinished_of(committed)
-    end = max(committed[0], end)
-    if committed[0] < 0 or (new_end := max(end, max(offsets) + 1)) - end > 8 * MAX_METADATA_BYTES:
+    found = WorkerCommit.decode(committed)
+    if committed[0] < 0 or (end := max(found.end, max(offsets) + 1)) - found.end > 8 * MAX_METADATA_BYTES:
         return None
-    unfinished.update(each for each in range(end, new_end) if records.count(each, each + 1))
-    remaining = sorted(unfinished - offsets)
-    first, metadata = (remaining[0], metadata_of(remaining, new_end)) if remaining else (new_end, "")
-    if remaining and not metadata:
+    heads = {each.offset for each in found.keys.values()}
+    if heads and any(each > min(heads) for each in offsets.difference(heads, found.listed)):
+        return None  # it may be in the midst of a waiting key's records
+    unfinished = {*found.listed, *(each for each in range(found.end, end) if records.count(each, each + 1))}
+    keys = {
+        digest: KeyPosition(each.offset + 1, max(0, each.records - 1)) if each.offset in offsets else each
+        for digest, each in found.keys.items()
+    }
+    retries = [each for each in found.retries if each.offset not in offsets]
+    offset, metadata = WorkerCommit(sorted(unfinished - offsets), end, keys, retries).encode()
+    if WorkerCommit.decode((offset, metadata)).end < end:
         return None
-    retries = [each for each in decode_retries(*committed) if each.offset not in offsets]
-    metadata += encode_retries(first, retries, MAX_METADATA_BYTES - len(metadata))
-    return PartitionReset(first, len(unfinished) - len(remaining), metadata=metadata)
+    return PartitionReset(offset, len(offsets & (unfinished | heads)), metadata=metadata)
 
 
 def plan_share_reset(

@@ -8,8 +8,9 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.client import Message
 from nebula.client.core.jobs.backlog import Backlog
 from nebula.client.core.jobs.job import FetchedJob, JobOutcome, JobState
-from nebula.client.core.jobs.progress import MAX_BITS, MAX_GAPS, HandledOffsets, metadata_of, unfinished_of
+from nebula.client.core.jobs.progress import MAX_BITS, MAX_GAPS, BufferShare, HandledOffsets
 from nebula.client.core.membership.commits import CommittedOffset
+from nebula.records.committed_progress import metadata_of, unfinished_of
 from nebula.records.committed_retries import CommittedRetry, count_retries, decode_retries, encode_retries
 
 TIER = "quick"
@@ -91,12 +92,15 @@ class ProgressTests(SynchronousTestCase):
         self.progress.fetched += (Message("t", 0, offset, 0, b"k", b"vv", ()) for offset in offsets)
 
     def admit(self, max_records=9999, max_bytes=9999):
-        return [record.offset for record in self.progress.admit(max_records, max_bytes)]
+        return [record.offset for record in self.progress.admit(BufferShare(max_records, max_bytes))]
+
+    def finish(self, offset):
+        self.progress.finish(Message("t", 0, offset, 0, b"k", b"vv", ()))
 
     def left_after(self, *finished):
         """The offsets below 8 that the next worker would handle."""
         for offset in finished:
-            self.progress.finish(offset)
+            self.finish(offset)
         commit = self.progress.to_commit()
         unfinished, end = unfinished_of(commit)
         return [offset for offset in range(commit.offset, 8) if offset in unfinished or offset >= end]
@@ -150,7 +154,7 @@ class ProgressTests(SynchronousTestCase):
         """If this failed, large records would fill the memory, or finished ones would keep their space."""
         self.fetch(range(8))
         self.assertEqual(self.admit(max_bytes=6), [0, 1])
-        self.progress.finish(1)
+        self.finish(1)
         self.assertEqual(self.admit(max_bytes=6), [2])
 
     def test_reads_ahead_only_as_far_as_a_commit_can_describe(self):

@@ -8,10 +8,11 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.client import Consume
 from nebula.client.core.jobs.job import JobOutcome
-from nebula.client.core.jobs.progress import MAX_BITS, MAX_GAPS, metadata_of, unfinished_of
+from nebula.client.core.jobs.progress import MAX_BITS, MAX_GAPS
 from nebula.client.core.jobs.source import SourceOptions
 from nebula.client.core.membership.commits import CommittedOffset
 from nebula.errors import OffsetOutOfRange
+from nebula.records.committed_progress import metadata_of, unfinished_of
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.client.assigning_coordinator import AssigningCoordinator
@@ -122,8 +123,9 @@ class GroupSourceTests(Simulated):
     def test_the_buffer_is_bounded(self):
         """If this failed, a blocked key would fill the memory, or the share of another partition."""
         self.begin(Coordinator, 2, [b"k"] * 60 + [None])
-        self.worker(lambda record: 1000.0 if record.partition == 0 else 0, buffer=100)
+        source = self.worker(lambda record: 1000.0 if record.partition == 0 else 0, order="partition", buffer=100)
         self.world.run(8.0)
+        self.assertEqual(len(source.backlog.with_blocked(*source.backlog.taken())), 50)
         self.assertEqual(Counter(job.partition for job in self.started), {0: 1, 1: 61})
 
     def test_other_orders(self):

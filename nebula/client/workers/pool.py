@@ -318,7 +318,7 @@ class HandlerPool:
         leaves = leaf_errors(error)
         causes = all(map(host.is_own_outage, leaves)), all(is_decoding_error(each, record) for each in leaves)
         failed = FailedAttempt(error, *causes, host.now(), self._environment.random())
-        decision = decide(self._options.rules, job.history, failed)
+        decision = decide(self._options.rules, source.history(job, failed.now), failed)
         in_context = (hook_context or copy_context()).run
         while decision is NoRetry.DEAD_LETTER and source.is_in_doubt(job, host.now()):
             await host.sleep(LOCK_CHECK_S)
@@ -351,6 +351,7 @@ class HandlerPool:
                 raise
             where = f"{record.topic}-{record.partition}, offset {record.offset}"
             self._host.log_failure(f"on_dead_letter has failed for {where}; the dead letter is stored", raised)
+        source.note_dead_letter(job, self._host.now())
         source.settle(job, FINISHED)
 
     def _abort(self, job: FetchedJob[Any], outcome: JobOutcome, error: BaseException | None) -> None:

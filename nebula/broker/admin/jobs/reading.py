@@ -24,8 +24,7 @@ from nebula.cluster.shares.spans import UNBOUNDED
 from nebula.model import InvalidBatch, NotLeading, Offset, TopicPartition
 from nebula.records.batch import walk
 from nebula.records.columns import records_at
-from nebula.records.committed_progress import unfinished_of
-from nebula.records.committed_retries import decode_retries
+from nebula.records.committed_progress import WorkerCommit
 from nebula.records.job_selection import JobId, first_line, key_name
 from nebula.records.letters import details_of, failure_of, origin_of
 from nebula.records.record import Record
@@ -52,6 +51,8 @@ class JobSpan(NamedTuple):
     attempts: int | None = None
     due_ms: int | None = None
     worker: str | None = None
+    is_by_key: bool = False
+    """Whether only the records that the position of their key covers are wanted."""
 
 
 class FoundJob(NamedTuple):
@@ -158,7 +159,10 @@ class JobReader:
             start, end = max(start, query.jobs.ranges[0].first), query.jobs.ranges[-1].end
         spans = [JobSpan(resent.start, end)] if resent else await self._spans(query.group, part, replica)
         wanted = (span._replace(first=max(start, span.first), end=min(end, span.end)) for span in spans)
+        commit = WorkerCommit.decode(part.commit) if part.commit and resent is None else None
         async for span, offset, record in committed_records(replica, wanted, pace):
+            if record and commit and span.is_by_key and not commit.is_waiting(offset, record.key):
+                continue
             job = record and (_dead_job(record, resent) if resent else job_of_record(record, tp, span, is_retry))
             yield offset, job if job and has(job.id, job.error, job.record.key) else None
 
@@ -181,15 +185,17 @@ class JobReader:
 
 def _committed_spans(commit: tuple[Offset, str], is_retrying: bool) -> Iterator[JobSpan]:
     """A consumer group's records that wait for a retry, or else its other unfinished ones."""
-    retries = sorted(decode_retries(*commit))
+    found = WorkerCommit.decode(commit)
     if is_retrying:
-        yield from (JobSpan(each.offset, each.offset + 1, each.attempts, each.due_ms) for each in retries)
+        yield from (JobSpan(at.offset, at.offset + 1, at.attempts, at.due_ms) for at in sorted(found.retries))
         return
-    (unfinished, end), waiting = unfinished_of(commit), {each.offset for each in retries}
-    yield from (JobSpan(offset, offset + 1) for offset in sorted(unfinished - waiting))
-    first = max(commit[0], end)
-    for offset in [*sorted(each for each in waiting if each >= first), UNBOUNDED]:
-        yield JobSpan(first, offset)
+    first, waiting = commit[0], {each.offset for each in found.retries}
+    for offset in [*sorted(waiting.union(found.listed)), UNBOUNDED]:
+        if found.keys:
+            yield JobSpan(first, min(offset, found.end), is_by_key=True)
+        yield JobSpan(max(first, found.end), offset)
+        if offset not in waiting and offset < UNBOUNDED:
+            yield JobSpan(offset, offset + 1)
         first = offset + 1
 
 

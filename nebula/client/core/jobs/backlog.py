@@ -147,6 +147,25 @@ class Backlog[PartitionT]:
             for job in waiting:
                 self._leave(job, RETURNED)
 
+    def paused(self) -> list[FetchedJob[PartitionT]]:
+        """The jobs that wait for their next attempts, oldest first."""
+        with self._lock:
+            return sorted(self._paused, key=lambda job: job.number)
+
+    def with_blocked(self, job: FetchedJob[PartitionT]) -> list[FetchedJob[PartitionT]]:
+        """A paused or taken job with a key, and the jobs behind it; none if it has been settled meanwhile."""
+        with self._lock:
+            return [] if job.state is SETTLED else [job, *(self._blocked[job.key] or ())]
+
+    def drop_blocked(self, key: Hashable) -> int:
+        """Return the jobs that wait behind another one of this key, and give their number."""
+        with self._lock:
+            if not (waiting_jobs := self._blocked.get(key)):
+                return 0
+            self._blocked[key] = None
+            self.return_unstarted(waiting_jobs)
+            return len(waiting_jobs)
+
     def return_unstarted(self, jobs: Iterable[FetchedJob[PartitionT]]) -> None:
         """Settle jobs that were never ready, so that no other job waits for them."""
         for job in jobs:

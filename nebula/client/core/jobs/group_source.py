@@ -1,27 +1,35 @@
 """The `JobSource` of a consumer group: it keeps the order of each key, and commits the finished records.
 
-A failed record waits in the worker, because the later records of its key must wait behind it.
+A failed record waits in the worker, because the later records of its key must wait behind it. If those fill the
+buffer, they are dropped and read again later: see `nebula.client.core.jobs.progress`.
 """
 
 import math
+from collections import defaultdict
 from collections.abc import Callable, Hashable, Mapping, Sequence
 
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.consuming.positions import ReadPosition
 from nebula.client.core.jobs.job import FINISHED, AttemptHistory, FetchedJob, NextAttempt
-from nebula.client.core.jobs.policy import WaitingPlace, choose_wait
-from nebula.client.core.jobs.progress import HandledOffsets
+from nebula.client.core.jobs.policy import KeyDelay, WaitingPlace, choose_wait, used_by_delay
+from nebula.client.core.jobs.progress import BufferShare, HandledOffsets
+from nebula.client.core.jobs.second_reader import TAKE_RECORDS, SecondReader
 from nebula.client.core.jobs.source import RANK_STEP, BufferedSource, SourceOptions
 from nebula.client.core.membership.commits import CommittedOffset
 from nebula.client.core.membership.group import GroupConsumer
 from nebula.client.core.records.building import Message
 from nebula.model import TopicPartition
+from nebula.records.committed_progress import WorkerCommit
 from nebula.records.committed_retries import CommittedRetry
 
 BUFFER_BYTES = 64 << 20
 """The maximum size of the keys and values in a backlog. Each partition may exceed its share by one record."""
-TAKE_RECORDS = 500
-"""The number of records that are moved into the backlog at once, while handlers wait for its lock."""
+HOLD_CHECK_S = 0.1
+"""Seconds between two searches for the keys that keep a full buffer from emptying."""
+SLOW_S = 1.0
+"""Seconds after which a running record counts as holding its key, if another handler is idle."""
+MAX_DELAYED_KEYS = 10_000
+"""The keys whose delay by a dead letter is remembered."""
 ORDERING_KEYS: dict[str | None, Callable[[Message], Hashable]] = {
     "key": lambda record: None if record.key is None else (record.topic, record.partition, record.key),
     "partition": lambda record: (record.topic, record.partition),
@@ -40,38 +48,92 @@ class GroupSource(BufferedSource[HandledOffsets]):
         self._starts: dict[TopicPartition, CommittedOffset] = {}
         """The group's commits for partitions that are about to be assigned."""
         self._key_of = ORDERING_KEYS[options.order]
+        self._second_reader = SecondReader(cluster, consumer, self.pump_soon)
+        self._running_since: dict[GroupJob, float] = {}
+        """When each taken job was first seen beside a full buffer."""
+        self._next_hold_check = 0.0
+        self._delays: dict[Hashable, KeyDelay] = {}
+        """For each ordering key, the delay by its latest dead letter. Handlers add and read these."""
         consumer.worker = self
+
+    def history(self, job: GroupJob, now: float) -> AttemptHistory:
+        delay, rules = self._delays.get(job.key), self.options.rules
+        if delay is None or rules is None or job.history.failing_since is not None or job.record.offset >= delay.end:
+            return job.history
+        return job.history._replace(failing_since=now - used_by_delay(rules, delay, job.record.timestamp))
+
+    def note_dead_letter(self, job: GroupJob, now: float) -> None:
+        if job.key is not None and (since := job.history.failing_since) is not None:
+            self._delays[job.key] = KeyDelay(
+                now - since, self._cluster.environment.wall_ms(), job.partition.position.high
+            )
+            if len(self._delays) > MAX_DELAYED_KEYS:
+                self._delays.pop(next(iter(self._delays.copy()), None), None)
 
     def collect(self) -> None:
         settled = self.backlog.settled
         while settled:
             job = settled.popleft()
             if job.outcome is FINISHED:
-                job.partition.finish(job.record.offset)
+                job.partition.finish(job.record)
 
     def _fill(self) -> bool:
         self.consumer.poll(0, mark=False)  # it raises the consumer's errors, and continues fetching
         self.follow_positions()
         partition_count = len(self._progress) or 1
-        max_records = -(-self.options.buffer // partition_count)  # rounded up
-        max_bytes = -(-BUFFER_BYTES // partition_count)
-        filling = [each for each in self._progress.values() if each.position.limit]
+        share = BufferShare(
+            -(-self.options.buffer // partition_count), -(-BUFFER_BYTES // partition_count)
+        )  # rounded up
+        filling = reading = [each for each in self._progress.values() if each.position.limit]
+        self._second_reader.poll(reading)
         while filling:  # in turns, because the oldest record in the backlog runs first
-            filling = [each for each in filling if self._admit(each, max_records, max_bytes)]
+            filling = [each for each in filling if self._admit(each, share)]
+        for each in reading:
+            if each.keys:
+                self._serve_waiting_keys(each, share)
+        if self.options.order == "key" and self._loop.now >= self._next_hold_check:
+            self._let_keys_wait({each for each in reading if each.fetched}, share)
         self.consumer.commit_soon()
-        return any(each.unfinished for each in self._progress.values())
+        return any(each.unfinished or each.keys for each in self._progress.values())
 
     def _has_fetched(self) -> bool:
         return bool(self._progress) and all(each.position.high >= 0 for each in self._progress.values())
 
-    def _admit(self, progress: HandledOffsets, max_records: int, max_bytes: int) -> bool:
+    def _admit(self, progress: HandledOffsets, share: BufferShare) -> bool:
         """Move some of a partition's fetched records into the backlog. Returns whether more may follow."""
         if not progress.fetched:
             progress.fetched += progress.position.take(TAKE_RECORDS, mark=True)
             if not progress.fetched:
                 return False
+        self._add(progress, progress.admit(share))
+        return not progress.fetched
+
+    def _serve_waiting_keys(self, progress: HandledOffsets, share: BufferShare) -> None:
+        while (records := self._second_reader.read(progress, share)) is not None:
+            self._add(progress, records)
+        progress.release_keys()
+
+    def _let_keys_wait(self, full: set[HandledOffsets], share: BufferShare) -> None:
+        """Make room in full partitions, by dropping the records that wait behind a failed or slow one."""
+        now, backlog = self._loop.now, self.backlog
+        self._next_hold_check = now + HOLD_CHECK_S
+        self._running_since = {job: self._running_since.get(job, now) for job in backlog.taken()} if full else {}
+        if not full:
+            return
+        is_idle = not backlog.ready and len(self._running_since) < self.options.concurrency
+        slow = [job for job, since in self._running_since.items() if is_idle and now - since >= SLOW_S]
+        held = defaultdict[HandledOffsets, list[list[Message]]](list)
+        for job in (*backlog.paused(), *slow):
+            if job.key is not None and job.partition in full and (jobs := backlog.with_blocked(job)):
+                held[job.partition].append([each.record for each in jobs])
+        for progress, keys in held.items():
+            for records in progress.choose_waiting(keys, share):
+                progress.let_wait(records, backlog.drop_blocked(self._key_of(records[0])))
+                self.pump_soon()
+
+    def _add(self, progress: HandledOffsets, records: list[Message]) -> None:
         key_of = self._key_of
-        jobs = [FetchedJob(each, progress, key_of(each)) for each in progress.admit(max_records, max_bytes)]
+        jobs = [FetchedJob(each, progress, key_of(each)) for each in records]
         if self.options.ranks is not None:
             for job in jobs:
                 job.number = self.options.ranks[job.record.topic] * RANK_STEP
@@ -79,7 +141,6 @@ class GroupSource(BufferedSource[HandledOffsets]):
         for job in failed:
             self._continue_retry(job, progress.retries[job.record.offset])
         self.backlog.add(jobs, paused=set(failed))
-        return not progress.fetched
 
     def _continue_retry(self, job: GroupJob, retry: CommittedRetry) -> None:
         """Give a record the attempts and the pause that the partition's previous worker has committed."""
@@ -96,10 +157,15 @@ class GroupSource(BufferedSource[HandledOffsets]):
         self.backlog.pause(job)
         self._resume_after(job, attempt.pause)
 
+    def close(self) -> None:
+        super().close()
+        self._second_reader.close()
+
     # The consumer's `WorkerProgress`.
 
-    def note_starts(self, commits: Mapping[TopicPartition, CommittedOffset]) -> None:
+    def note_starts(self, commits: Mapping[TopicPartition, CommittedOffset]) -> dict[TopicPartition, int]:
         self._starts |= commits
+        return {tp: WorkerCommit.decode(each).start for tp, each in commits.items() if each.offset >= 0}
 
     def follow_positions(self) -> None:
         positions = self.consumer.positions

@@ -27,6 +27,8 @@ DETERMINISTIC_ERRORS = ValueError, TypeError, LookupError, ArithmeticError, Attr
 """Errors that usually recur on each attempt, because the record itself is wrong. A block does not retry them."""
 MIN_ELAPSED_S = 0.001
 """A stored retry without attempts and without elapsed time has not begun to use its `retry_for`."""
+MIN_RETRY_SHARE = 0.001
+"""The part of `retry_for` that a record keeps, however long it has waited. Of a day, that outlasts a restart."""
 MAX_DELAY_S = 86_400
 """The longest time for which a broker withholds a job."""
 
@@ -141,6 +143,24 @@ def decide(rules: RetryRules, history: AttemptHistory, failed: FailedAttempt) ->
         else min(time_left, _retry_pause(rules, history.attempts, failed.random))
     )
     return NextAttempt(RetryReason.FAILURE, pause, history, elapsed + pause, error_text(error))
+
+
+class KeyDelay(NamedTuple):
+    """The time for which a record that is now a dead letter has held its key."""
+
+    seconds: float
+    until_ms: int
+    end: int
+    """The end of its partition at that time. Later records have not waited."""
+
+
+def used_by_delay(rules: RetryRules, delay: KeyDelay, timestamp: int) -> float:
+    """The seconds of its `retry_for` that a record has used by waiting behind a dead letter.
+
+    Otherwise each bad record would hold its key for the whole time again.
+    """
+    waited = min(delay.seconds, (delay.until_ms - timestamp) / 1000, (rules.retry_for or 0) * (1 - MIN_RETRY_SHARE))
+    return max(0.0, waited)
 
 
 def intended_error(error: Exception) -> Exception:

@@ -10,10 +10,10 @@ from typing import Any, NamedTuple, Protocol
 
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.jobs.backlog import Backlog
-from nebula.client.core.jobs.job import RUNNING, FetchedJob, JobOutcome, JobState, NextAttempt
+from nebula.client.core.jobs.job import RUNNING, AttemptHistory, FetchedJob, JobOutcome, JobState, NextAttempt
 from nebula.client.core.jobs.policy import RetryRules
 from nebula.client.core.jobs.queue.scheduler import JobSlots
-from nebula.client.core.loop import Alarm, Promise
+from nebula.client.core.loop import Alarm, LoopTimer, Promise
 from nebula.client.core.membership.group import GroupConsumer
 from nebula.errors.client import ClientClosed, ClientError
 from nebula.errors.words import format_count
@@ -58,6 +58,12 @@ class JobSource(Protocol):
 
     def is_in_doubt(self, job: FetchedJob[Any], now: float) -> bool:
         """Whether it is not known yet if a started job has lost its lock."""
+
+    def history(self, job: FetchedJob[Any], now: float) -> AttemptHistory:
+        """All that counts against a job whose attempt has failed, apart from that attempt."""
+
+    def note_dead_letter(self, job: FetchedJob[Any], now: float) -> None:
+        """Report that a job's dead letter is stored, before the job is settled."""
 
     def settle(self, job: FetchedJob[Any], outcome: JobOutcome | NextAttempt) -> None:
         """End an attempt, or give back a job that has not started."""
@@ -144,6 +150,12 @@ class BufferedSource[PartitionT]:
 
     def is_in_doubt(self, job: FetchedJob[PartitionT], now: float) -> bool:
         return False
+
+    def history(self, job: FetchedJob[PartitionT], now: float) -> AttemptHistory:
+        return job.history
+
+    def note_dead_letter(self, job: FetchedJob[PartitionT], now: float) -> None:
+        """Only a job with an ordering key has delayed others."""
 
     def settle(self, job: FetchedJob[PartitionT], outcome: JobOutcome | NextAttempt) -> None:
         if isinstance(outcome, NextAttempt):
@@ -245,9 +257,9 @@ class BufferedSource[PartitionT]:
         elif timeout is not None and self._loop.now - self._busy_at >= timeout:
             self.stop_by(math.inf, outage)
 
-    def _resume_after(self, job: FetchedJob[PartitionT], pause: float) -> None:
+    def _resume_after(self, job: FetchedJob[PartitionT], pause: float) -> LoopTimer:
         """Make a paused job ready after `pause` seconds."""
-        self._loop.at(self._loop.now + pause, self._resume, job)
+        return self._loop.at(self._loop.now + pause, self._resume, job)
 
     def _resume(self, job: FetchedJob[PartitionT]) -> None:
         self.backlog.resume(job)

@@ -81,8 +81,8 @@ class MemberIdentity(Protocol):
 class WorkerProgress(Protocol):
     """A worker's knowledge of which records are finished. Its handlers do not finish them in order."""
 
-    def note_starts(self, commits: Mapping[TopicPartition, CommittedOffset]) -> None:
-        """The group has these commits for partitions that the member is about to read."""
+    def note_starts(self, commits: Mapping[TopicPartition, CommittedOffset]) -> dict[TopicPartition, int]:
+        """The group has these commits for partitions that the member is about to read. Returns where reading begins."""
 
     def follow_positions(self) -> None:
         """The member's partitions may have changed."""
@@ -124,6 +124,7 @@ class GroupConsumer(Consumer):
         `listener(assigned, revoked)` is called in the core's thread."""
         super().__init__(cluster, name)
         self.coordinator = coordinator
+        self.name = name
         self._name = f"group {coordinator.group}"
         self.membership = membership
         self.rebalances = 0
@@ -131,7 +132,7 @@ class GroupConsumer(Consumer):
         self.worker: WorkerProgress | None = None
         """Decides what is committed, if a worker reads this consumer."""
         self._start = start
-        self._reset = reset
+        self.reset = reset
         self._auto_commit = auto_commit
         self.commit_on_close = commit_on_close
         self._listener = listener
@@ -325,10 +326,10 @@ class GroupConsumer(Consumer):
         if self._end_earlier is not None:
             await self._end_earlier(deadline)
         found = await fetch_committed(self.coordinator, partitions, deadline)
-        if self.worker is not None:
-            self.worker.note_starts(found)
         known = {tp: each.offset for tp, each in found.items() if each.offset >= 0}
         self._committed.update(known)
+        if self.worker is not None:
+            known |= self.worker.note_starts(found)
         return {tp: known.get(tp, self._start) for tp in partitions}
 
     def _take_over(self, partitions: Sequence[TopicPartition], starts: Mapping[TopicPartition, Start]) -> None:
@@ -336,7 +337,7 @@ class GroupConsumer(Consumer):
         Those that are already assigned keep their position; the others begin at `starts`."""
         gone = [self.positions[tp] for tp in self.positions.keys() - set(partitions)]
         self._taken_away = self._taken_away or self._has_uncommitted(gone)
-        self.assign({tp: starts.get(tp, self._start) for tp in partitions}, self._reset)
+        self.assign({tp: starts.get(tp, self._start) for tp in partitions}, self.reset)
         self._committed = {tp: offset for tp, offset in self._committed.items() if tp in self.positions}
         if self.worker is not None:
             self.worker.follow_positions()
