@@ -3,6 +3,7 @@
 import json
 import re
 import shlex
+import threading
 
 from twisted.trial.unittest import SynchronousTestCase
 
@@ -120,6 +121,43 @@ class JobCommandTests(SynchronousTestCase):
         with self.client.consume("mails", group=GROUP, timeout=30) as records:
             next(records)
             self.assertIn("stop them first", self.job("discard", "mails-0@3 --yes", 1))
+
+    def test_keys_that_wait_in_a_running_worker(self):
+        """If this failed, an operator could free a key only by stopping all workers, or would discard other jobs."""
+        self.client.publish_many("mails", [(key, b"") for _ in range(50) for key in ("k", "flood", "good")])
+        attempts, finished, stop = [], [], threading.Event()
+
+        def handle(job):
+            if job.offset == 0 or (job.key == b"flood" and job.offset < 156):
+                attempts.append(job.offset)
+                raise KeyError(job.key)
+            finished.append(job.offset)
+
+        def steer(verb, line):
+            return self.job(verb, line).partition("\n")[0]
+
+        options = {"group": GROUP, "stop": stop, "buffer": 10, "pause": 600}
+        worker = threading.Thread(target=self.broker.client().run, args=(handle, "mails"), kwargs=options)
+        with self.assertLogs("nebula", "WARNING"):
+            worker.start()
+            self.addCleanup(worker.join)
+            self.addCleanup(stop.set)
+            eventually(
+                "the commit", lambda: len(finished) == 50 and [at.lag for at in self.client.group_lag(GROUP)] == [106]
+            )
+            counts = {row.key: (row.retrying, row.ready) for row in self.client.list_jobs(GROUP, top_keys=5).keys}
+            self.assertEqual(counts, {"k": (1, 55), "flood": (1, 49)})
+            self.assertEqual(steer("retry", "mails-0@0 --yes"), "1 job made due now")
+            eventually("the retry", lambda: attempts == [0, 7, 0])
+        self.assertIn("stop them first", self.job("discard", "mails-0@3 --yes", 1))
+        self.assertEqual(steer("discard", "--error flood"), "1 job would be discarded")
+        plan = self.client.plan_discard(GROUP, key="flood")
+        self.client.publish_many("mails", [("flood", b""), ("good", b"")])
+        eventually("the later records", lambda: 157 in finished)
+        self.assertEqual((plan.jobs, self.client.discard_jobs(GROUP, key="flood", plan=plan)), (50, 50))
+        self.assertIn("1 job", steer("discard", "mails-0@0 --yes"))
+        eventually("the rest", lambda: self.client.group_lag(GROUP)[0].committed == 158)
+        self.assertEqual(sorted(finished), [each for each in range(1, 158) if each not in range(7, 156, 3)])
 
     def test_an_error_with_control_characters(self):
         """If this failed, a response could forge lines of a worker's log, or its jobs could not be selected."""

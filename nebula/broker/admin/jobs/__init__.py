@@ -9,6 +9,7 @@ No table of jobs exists. Each state is read where it is stored, by the leader of
 - `listing`: the handler of /api/jobs/GROUP, which joins the leaders' parts into a page. Begin here.
 - `reading`: one leader's part.
 - `actions`: the steps that run and discard jobs. The client's core asks for them, also on behalf of the console.
-- `discarding`: one leader's step of a discard.
+- `discarding`: one leader's step of a discard. `worker_orders`: the same for a consumer group's running workers,
+  with its `calls`.
 - `operations`: serves the lists and the actions over the clients' port.
 """

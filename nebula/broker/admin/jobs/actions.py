@@ -1,4 +1,4 @@
-"""Runs and discards a queue's waiting jobs, skips a consumer group's jobs, and resends dead letters."""
+"""Runs and discards a queue's waiting jobs, retries and skips a consumer group's jobs, and resends dead letters."""
 
 import shlex
 from collections.abc import Awaitable, Callable, Iterable
@@ -9,7 +9,9 @@ from attrs import define
 
 from nebula.broker.admin.calls import DiscardStep, PartitionDiscard, discard_jobs
 from nebula.broker.admin.failures import require_coordinator
+from nebula.broker.admin.jobs.calls import exchange_worker_orders, post_worker_order
 from nebula.broker.admin.jobs.listing import parse_selection
+from nebula.broker.admin.jobs.worker_orders import ORDER_S
 from nebula.broker.admin.leader_calls import LeaderCalls, LeaderMoving
 from nebula.broker.admin.partition_search import NotHere
 from nebula.broker.admin.record_actions import RecordActions
@@ -26,9 +28,13 @@ from nebula.client.core.administration.jobs import JobCalls, skip_jobs
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.admission import TopicNotWritable
 from nebula.errors.words import format_count
+from nebula.levels import ELEVENTH
 from nebula.model import NebulaError, Offset
+from nebula.records.committed_progress import WorkerCommit
+from nebula.records.group_resets import MAX_OFFSET
 from nebula.records.job_selection import ALL_JOBS, JobSelection, WaitingState
 from nebula.records.retries import retry_topic
+from nebula.records.worker_orders import WorkerOrder, WorkerResult
 
 JobVerb = Literal["retry", "discard", "resend"]
 AUDIT_NAMES: dict[JobVerb, str] = {"retry": "RetryJobs", "discard": "DiscardJobs", "resend": "ResendJobs"}
@@ -122,9 +128,11 @@ class JobActions:
         group = await self._group(name)
         if group.get("protocol") == "share":
             return SteeringStep(0, 0, 0)
+        if group["members"] and verb == "discard":
+            return SteeringStep(0, 0, 0)  # `discard_step` asks the workers
         if execute and last is None:
             return SteeringStep(0, 0, 1)
-        return SteeringStep(await self._skip(request, group, execute), 1, 1)
+        return SteeringStep(await (self._retry if group["members"] else self._skip)(request, group, execute), 1, 1)
 
     def _check_request(self, request: JobRequest) -> None:
         self._check(request.caller, Operation.DESCRIBE, Resource.GROUP, request.group)
@@ -137,10 +145,10 @@ class JobActions:
         return group
 
     async def partitions(self, request: JobRequest) -> list[tuple[str, int]]:
-        """The partitions of a queue in which jobs of a discard may wait. :raises BadRequest: it is refused."""
+        """The partitions in which jobs of a discard may wait. :raises BadRequest: it is refused."""
         self._check_request(request)
         if (group := await self._group(request.group)).get("protocol") != "share":
-            return []
+            return await self._partitions_of_workers(request, group) if group["members"] else []
         found, ranges = list[tuple[str, int]](), request.jobs.ranges
         for row in group["partitions"]:
             tp = row["topic"], row["partition"]
@@ -154,7 +162,7 @@ class JobActions:
         """Check a plan's topics before anything is discarded. :raises BadRequest: the queue does not read one."""
         self._check_request(request)
         group = await self._group(request.group)
-        read = {row["topic"] for row in group["partitions"] if group.get("protocol") == "share"}
+        read = {row["topic"] for row in group["partitions"] if group.get("protocol") == "share" or group["members"]}
         for name in topics:
             self._check(request.caller, Operation.READ, Resource.TOPIC, name)
             if name not in read:
@@ -170,6 +178,8 @@ class JobActions:
             raise BadRequest(f"There is no partition {name}-{partition}.", "", 409)
         if topic.is_restoring:
             raise BadRequest(f"The topic {name} is being restored.", "", 409)
+        if (group := await self._calls.group(request.group)) is not None and group.get("protocol") != "share":
+            return DiscardStep(*await self._order(request, (name, partition), ranges, execute), [], 0, False)
         discard = PartitionDiscard(
             request.group, request.jobs, request.states, name, topic.topic_id, partition, ranges, splits
         )
@@ -183,11 +193,10 @@ class JobActions:
         """Commit some records of a consumer group as finished, and return the number of those that were not."""
         verb, name, jobs, caller, _state = request
         if verb != "discard" or jobs.ids is None:
-            remedy = f"To skip a job, stop the workers, and run `nebula job discard {shlex.quote(name)} JOB`."
-            raise BadRequest(f"{name} is a consumer group, whose retries wait in its workers.", remedy, 409)
-        if group["members"]:
-            members = format_count(len(group["members"]), "active member")
-            raise BadRequest(f"The consumer group {name} has {members}.", "To skip a job, stop them first.", 409)
+            remedy = f"Start a worker, or skip a job with `nebula job discard {shlex.quote(name)} JOB`."
+            raise BadRequest(
+                f"The retries of the consumer group {name} wait in its workers, and none runs.", remedy, 409
+            )
         self._check(caller, Operation.READ, Resource.GROUP, name)
         topics = filter(None, map(self._cluster.topic, {row["topic"] for row in group["partitions"]}))
         sizes = {topic.name: len(topic.partitions) for topic in topics}
@@ -197,6 +206,68 @@ class JobActions:
         return await self._clients.run(
             caller, lambda core, deadline: skip_jobs(core.cluster, name, ids, deadline, not execute)
         )
+
+    # The running workers of a consumer group.
+
+    async def _partitions_of_workers(self, request: JobRequest, group: DetailedGroupReport) -> list[tuple[str, int]]:
+        """The partitions whose workers may have selected jobs. :raises BadRequest: they cannot reach some."""
+        _verb, name, jobs, caller, state = request
+        self._check(caller, Operation.READ, Resource.GROUP, name)
+        if state == "ready" and jobs.key is None:
+            remedy = "Select a key, or skip the whole backlog with `nebula group reset`."
+            raise BadRequest(f"The workers of {name} discard only failed jobs, and those behind them.", remedy, 409)
+        found = []
+        for row in group["partitions"]:
+            tp = row["topic"], row["partition"]
+            named = {each.offset for each in jobs.ids or () if each[:2] == tp}
+            if named or (jobs.ids is None and row["lag"] != 0):
+                self._check(caller, Operation.READ, Resource.TOPIC, tp[0])
+                commit = WorkerCommit.decode(committed := await self._calls.committed(name, *tp, caller))
+                others = named.difference(each.offset for each in commit.retries)
+                if any(
+                    at >= commit.end or at in commit.listed or (commit.keys and at >= committed[0]) for at in others
+                ):
+                    members = format_count(len(group["members"]), "active member")
+                    remedy = "To skip a job that has not failed, stop them first."
+                    raise BadRequest(f"The consumer group {name} has {members}.", remedy, 409)
+                found += [tp] * bool(commit.retries or commit.keys)
+        return found
+
+    async def _retry(self, request: JobRequest, group: DetailedGroupReport, execute: bool) -> int:
+        partitions = await self._partitions_of_workers(request, group)
+        return sum([(await self._order(request, tp, [(0, MAX_OFFSET)], execute)).jobs for tp in partitions])
+
+    async def _order(
+        self, request: JobRequest, tp: tuple[str, int], ranges: list[tuple[Offset, Offset]], execute: bool
+    ) -> WorkerResult:
+        """Have the worker of a partition retry, discard or count jobs."""
+        name, verb = request.group, request.verb
+        assert verb != "resend"
+        self._check(request.caller, Operation.READ, Resource.GROUP, name)
+        if not self._cluster.finalized(ELEVENTH):
+            remedy = "Run `nebula upgrade`. To skip a job before that, stop them first."
+            raise BadRequest(f"The running workers of {name} take orders only after the upgrade.", remedy, 409)
+        order = WorkerOrder(verb, execute, *tp, ranges, request.jobs, request.states)
+        result = await self._cluster.ask_leader(await self._calls.coordinator(name), post_worker_order, name, order)
+        if result is None:
+            raise BadRequest(
+                f"The worker of {tp[0]}-{tp[1]} has not responded within {ORDER_S:g} s.",
+                "Check the list, and repeat this. To skip a job of workers before 0.9.0, stop them first.",
+                409,
+            )
+        return result
+
+    async def exchange_orders(
+        self, caller: Caller, group: str, partitions: list[tuple[str, int]], results: list[tuple[int, WorkerResult]]
+    ) -> list[tuple[int, WorkerOrder]]:
+        """Take a worker's results, and give it the orders for its partitions."""
+        self._check(caller, Operation.READ, Resource.GROUP, group)
+        for topic in {topic for topic, _index in partitions}:
+            self._check(caller, Operation.READ, Resource.TOPIC, topic)
+        if not self._cluster.finalized(ELEVENTH):
+            return []
+        coordinator = await self._calls.coordinator(group)
+        return await self._cluster.ask_leader(coordinator, exchange_worker_orders, group, partitions, results)
 
     # The actions of the console.
 

@@ -8,6 +8,7 @@
     jobs/plan/BODY                      a report: refuses the topics of a plan, unless the queue reads them
     jobs/find/BODY                      a report: a step of the dry run in one partition
     jobs/archive/GROUP, with a BODY     an order: a step of the discard in one partition
+    jobs/orders/[GROUP, PARTITIONS, RESULTS]    a report: the orders for a consumer group's worker
 
 VERB is `retry` or `discard`. BODY is a JSON object with the parameters of the console's action, and with the last step.
 """
@@ -32,6 +33,7 @@ from nebula.broker.lifecycle.operations import (
     ReportRequest,
 )
 from nebula.broker.schedules.types import SteeringStep
+from nebula.records.worker_orders import ORDERS_PATH, WorkerResult
 from nebula.wire import errors
 
 ParsedStep = tuple[JobRequest, SteeringStep | None]
@@ -58,6 +60,16 @@ def job_operations(report: Callable[[str, Caller], Awaitable[object]], actions: 
     async def run(parsed: ParsedStep) -> OrderResult:
         return OrderResult(await _with_error_codes(actions.step(*parsed, execute=True)))
 
+    def orders(request: ReportRequest) -> Awaitable[object]:
+        try:
+            group, partitions, rows = json.loads(request.argument)
+            read = [(str(topic), int(index)) for topic, index in partitions]
+            results = [(int(number), WorkerResult(int(jobs), _read_ranges(pairs))) for number, (jobs, pairs) in rows]
+        except ValueError, TypeError, OverflowError, RecursionError:
+            raise CallRefused(errors.INVALID_REQUEST, "The request for a worker's orders is malformed.") from None
+        return _with_error_codes(actions.exchange_orders(request.reader, str(group), read, results))
+
+    yield AdminReport(ORDERS_PATH, ReportAcl.BY_CONTENT, orders)
     yield AdminReport("jobs/list/", ReportAcl.BY_CONTENT, page)
     yield from _partition_operations(actions)
     for verb in VERBS:
@@ -115,13 +127,19 @@ def _read_topics(step: Any) -> list[str]:
     return list(map(str, step))
 
 
-def _read_cursor(step: Any) -> DiscardCursor:
-    topic, partition, pairs, splits = step
+def _read_ranges(pairs: Any) -> list[tuple[int, int]]:
     ranges = [(int(first), int(end)) for first, end in pairs]
     offsets = [0, *(offset for each in ranges for offset in each)]
-    if int(splits) < 0 or any(low > high for low, high in pairwise(offsets)):
+    if any(low > high for low, high in pairwise(offsets)):
+        raise ValueError(pairs)
+    return ranges
+
+
+def _read_cursor(step: Any) -> DiscardCursor:
+    topic, partition, pairs, splits = step
+    if int(splits) < 0:
         raise ValueError(step)
-    return DiscardCursor(str(topic), int(partition), ranges, int(splits))
+    return DiscardCursor(str(topic), int(partition), _read_ranges(pairs), int(splits))
 
 
 def _parse[T](verb: JobVerb, read_step: Callable[[Any], T], text: str, caller: Caller) -> tuple[JobRequest, T]:

@@ -30,6 +30,7 @@ from nebula.model import Offset, TopicPartition
 from nebula.records.group_resets import skip_records
 from nebula.records.job_selection import ALL_JOBS, JobId, JobSelection, WaitingState, matches_error
 from nebula.records.schedules import DUE_MS
+from nebula.records.worker_orders import ORDERS_PATH, WorkerOrder, WorkerResult
 
 MAX_PAGE_JOBS = 500
 POLL_S = 0.2
@@ -269,6 +270,13 @@ class JobCalls:
             "Repeat this when the workers have finished some of those."
         )
         return JobPlan(total, offsets, scattered)
+
+    async def exchange_orders(
+        self, partitions: Sequence[TopicPartition], results: Sequence[tuple[int, WorkerResult]]
+    ) -> list[tuple[int, WorkerOrder]]:
+        """Return a worker's results, and fetch the orders for these partitions."""
+        orders = await self._query(ORDERS_PATH + json.dumps([self._group, partitions, results]))
+        return [(number, WorkerOrder.from_json(fields)) for number, fields in orders]
 
     async def _wait(self, problem: str | None, deadline: float) -> None:
         if problem is not None and self._cluster.loop.now >= deadline:

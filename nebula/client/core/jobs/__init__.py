@@ -30,7 +30,7 @@ Rules:
 - `source`: the protocol that workers and Celery use, and what its two implementations share.
 - `backlog`: the order in which handlers get jobs.
 - `group_source`: the source for a consumer group, which commits its `progress`. `second_reader` fetches the records
-  of waiting keys again.
+  of waiting keys again, and `orders` what an operator wants done with them.
 - `queue`: the source for a share group.
 - `dead_letters`: the form of a dead letter; `resending` sends them back.
 - `tracebacks`: the text of a failure, for its dead letter and for the log.

@@ -152,6 +152,12 @@ class Backlog[PartitionT]:
         with self._lock:
             return sorted(self._paused, key=lambda job: job.number)
 
+    def jobs(self) -> list[FetchedJob[PartitionT]]:
+        """All jobs."""
+        with self._lock:
+            blocked = (job for each in self._blocked.values() for job in each or ())
+            return [*self.taken(), *self._paused, *(job for _number, job in self._ready), *blocked]
+
     def with_blocked(self, job: FetchedJob[PartitionT]) -> list[FetchedJob[PartitionT]]:
         """A paused or taken job with a key, and the jobs behind it; none if it has been settled meanwhile."""
         with self._lock:

@@ -10,17 +10,22 @@ from collections.abc import Callable, Hashable, Mapping, Sequence
 
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.consuming.positions import ReadPosition
-from nebula.client.core.jobs.job import FINISHED, AttemptHistory, FetchedJob, NextAttempt
+from nebula.client.core.jobs.job import FINISHED, SETTLED, WAITING, AttemptHistory, FetchedJob, JobState, NextAttempt
+from nebula.client.core.jobs.orders import follow_orders
 from nebula.client.core.jobs.policy import KeyDelay, WaitingPlace, choose_wait, used_by_delay
 from nebula.client.core.jobs.progress import BufferShare, HandledOffsets
 from nebula.client.core.jobs.second_reader import TAKE_RECORDS, SecondReader
 from nebula.client.core.jobs.source import RANK_STEP, BufferedSource, SourceOptions
+from nebula.client.core.loop import LoopTimer, Task
 from nebula.client.core.membership.commits import CommittedOffset
 from nebula.client.core.membership.group import GroupConsumer
 from nebula.client.core.records.building import Message
+from nebula.errors.client import ClientError
 from nebula.model import TopicPartition
 from nebula.records.committed_progress import WorkerCommit
 from nebula.records.committed_retries import CommittedRetry
+from nebula.records.job_selection import key_name
+from nebula.records.worker_orders import WorkerOrder, WorkerResult
 
 BUFFER_BYTES = 64 << 20
 """The maximum size of the keys and values in a backlog. Each partition may exceed its share by one record."""
@@ -54,6 +59,9 @@ class GroupSource(BufferedSource[HandledOffsets]):
         self._next_hold_check = 0.0
         self._delays: dict[Hashable, KeyDelay] = {}
         """For each ordering key, the delay by its latest dead letter. Handlers add and read these."""
+        self._pauses: dict[GroupJob, tuple[LoopTimer, str]] = {}
+        """For each paused job, the timer that ends its pause, and its last error in this worker."""
+        self._orders: Task[None] | None = None
         consumer.worker = self
 
     def history(self, job: GroupJob, now: float) -> AttemptHistory:
@@ -93,6 +101,8 @@ class GroupSource(BufferedSource[HandledOffsets]):
                 self._serve_waiting_keys(each, share)
         if self.options.order == "key" and self._loop.now >= self._next_hold_check:
             self._let_keys_wait({each for each in reading if each.fetched}, share)
+        if self._orders is None and any(each.retries or each.keys for each in reading):
+            self._orders = self._loop.background(self._follow_orders())
         self.consumer.commit_soon()
         return any(each.unfinished or each.keys for each in self._progress.values())
 
@@ -147,7 +157,7 @@ class GroupSource(BufferedSource[HandledOffsets]):
         pause = (retry.due_ms - self._cluster.environment.wall_ms()) / 1000
         if retry.attempts > 0 or retry.elapsed_ms > 0:
             job.set_history(AttemptHistory(retry.attempts, self._loop.now + pause - retry.elapsed_ms / 1000))
-        self._resume_after(job, max(0.0, pause))
+        self._pauses[job] = self._resume_after(job, max(0.0, pause)), ""
 
     def _reschedule(self, job: GroupJob, attempt: NextAttempt) -> None:
         if choose_wait(attempt, None) is WaitingPlace.COMMIT:
@@ -155,11 +165,79 @@ class GroupSource(BufferedSource[HandledOffsets]):
             elapsed_ms = math.ceil(attempt.elapsed * 1000)
             job.partition.retries[offset] = CommittedRetry(offset, attempt.history.attempts, elapsed_ms, due_ms)
         self.backlog.pause(job)
-        self._resume_after(job, attempt.pause)
+        self._pauses[job] = self._resume_after(job, attempt.pause), attempt.error
+
+    def _resume(self, job: GroupJob) -> None:
+        self._pauses.pop(job)[0].cancel()
+        super()._resume(job)
 
     def close(self) -> None:
         super().close()
         self._second_reader.close()
+        if self._orders is not None:
+            self._orders.cancel()
+
+    # An operator's orders.
+
+    async def _follow_orders(self) -> None:
+        def partitions() -> list[TopicPartition]:
+            return [tp for tp, each in self._progress.items() if each.position.limit and (each.retries or each.keys)]
+
+        await follow_orders(self._cluster, self.group, partitions, self._carry_out)
+        self._orders = None
+
+    async def _carry_out(self, order: WorkerOrder) -> WorkerResult | None:
+        """Retry, discard or count jobs. None: the partition is no longer this worker's, or the commit has failed."""
+        self.collect()
+        progress = self._progress.get(TopicPartition(order.topic, order.partition))
+        if progress is None or not progress.position.limit or self.is_stopping:
+            return None
+        failed = [
+            job
+            for job in self.backlog.paused()
+            if job.partition is progress
+            and "retrying" in order.states
+            and order.selects(job.record.offset, self._pauses[job][1], job.record.key)
+        ]
+        result = WorkerResult(len(failed), sorted((job.record.offset, job.record.offset + 1) for job in failed))
+        if order.verb == "retry":
+            for job in failed if order.execute else ():
+                self._resume(job)
+            return result
+        if "ready" in order.states and order.jobs.key is not None and order.jobs.error is None:
+            result = self._discard_key(progress, order, failed)
+        elif order.execute:
+            self._discard(failed)
+        if order.execute:
+            self.pump_soon()
+            try:
+                await self.consumer.commit(self._loop.now + self._cluster.settings.request_timeout)
+            except ClientError:
+                return None
+        return result
+
+    def _discard_key(self, progress: HandledOffsets, order: WorkerOrder, failed: list[GroupJob]) -> WorkerResult:
+        """Discard or count the records before the frontier of a key that has failed or has a position."""
+        jobs = [job for job in self.backlog.jobs() if job.partition is progress]
+        jobs = [job for job in jobs if key_name(job.record.key) == order.jobs.key]
+        key = next(filter(None, (progress.waiting_key(job.record) for job in jobs)), None)
+        if key is None and not any(job.record.offset in progress.retries for job in jobs):
+            return WorkerResult(0, [])
+        end = min(progress.frontier, order.ranges[-1][1])
+        selected = failed + [job for job in jobs if job.state is WAITING and job.record.offset < end]
+        count = self._discard(selected) if order.execute else len(selected)
+        if key is not None:
+            count += progress.discard_before(key, end, is_dry=not order.execute)
+        return WorkerResult(count, [(0, end)])
+
+    def _discard(self, jobs: list[GroupJob]) -> int:
+        """Finish those of the jobs that no handler has, and return their number."""
+        selected = set(jobs)
+        self.backlog.drop(lambda job: job in selected and job.state in (WAITING, JobState.PAUSED))
+        dropped = [job for job in jobs if job.state is SETTLED and job.outcome is not FINISHED]
+        for job in dropped:
+            job.partition.finish(job.record)
+        return len(dropped)
 
     # The consumer's `WorkerProgress`.
 
