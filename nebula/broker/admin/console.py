@@ -37,6 +37,7 @@ from nebula.broker.admin.groups import GroupDetails, GroupHandlers
 from nebula.broker.admin.jobs.actions import JobActions
 from nebula.broker.admin.jobs.listing import JobLister
 from nebula.broker.admin.jobs.operations import job_operations
+from nebula.broker.admin.jobs.worker_orders import WorkerOrders
 from nebula.broker.admin.leader_calls import LeaderCalls, with_retries
 from nebula.broker.admin.merged_events import MergedEvents, recent_changes
 from nebula.broker.admin.node_actions import NodeRemoval
@@ -192,6 +193,7 @@ class Console(NodeService):
         self._searches = 0
         run_console_request.serve(calls, leader_calls.here)
         transfer_leaderships.serve(calls, hand_over)
+        WorkerOrders(self._clock, calls)
         self._actions, self._jobs = self._make_actions(leader_calls, group_details)
 
     async def _update_streams(self) -> bool:

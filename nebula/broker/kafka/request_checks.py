@@ -27,6 +27,7 @@ from nebula.cluster.access.acls import (
     Operation,
     Resource,
 )
+from nebula.records.worker_orders import ORDERS_PATH
 
 AclTarget = tuple[Resource, str]
 """The type and name of the resource to authorize."""
@@ -106,7 +107,7 @@ class WholeRequest(RequiredAcl):
 class EachRow(RequiredAcl):
     """An ACL that is checked on the resource of each row."""
 
-    about: Callable[[CheckedRequest, Any], AclTarget] | None = None
+    about: Callable[[CheckedRequest, Any], AclTarget | None] | None = None
     """Determines a row's resource, if its type can differ from the ACL's."""
     or_cluster: bool = False
     """Whether the same permission on the cluster also suffices."""
@@ -199,9 +200,11 @@ TRANSACTIONS = 1
 """The FindCoordinator key type of transactional IDs."""
 
 
-def config_resource(_request: CheckedRequest, row: Any) -> AclTarget:
+def config_resource(_request: CheckedRequest, row: Any) -> AclTarget | None:
     """The resource whose configs a row refers to. Broker configs belong to the cluster resource."""
-    kind = CONFIG_RESOURCES.get(row["resource_type"])
+    kind, keys = CONFIG_RESOURCES.get(row["resource_type"]), row.get("configuration_keys") or []
+    if kind is GROUP and len(keys) == 1 and keys[0].startswith(f"nebula.api/{ORDERS_PATH}"):
+        return None  # a worker asks for its orders, and their handler requires READ on the group and the topics
     return (kind, row["resource_name"]) if kind is not None else (CLUSTER, CLUSTER_NAME)
 
 
