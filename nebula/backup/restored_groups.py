@@ -12,9 +12,10 @@ from nebula.backup.checking import join_abridged
 from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset, send_concurrently
 from nebula.backup.state_reader import StateReader
 from nebula.backup.state_writer import StateWriter
-from nebula.cluster.equality import copied_offset, copied_queue_position
+from nebula.cluster.equality import copied_queue_position
 from nebula.cluster.shares.spans import StoredSpan
 from nebula.model import Offset, TopicPartition
+from nebula.records.committed_progress import commit_before
 
 WITHOUT_MEMBERS = ("Empty", "Dead")
 """The states of a group whose offsets can be set."""
@@ -73,7 +74,7 @@ class RestoredGroups:
 
         def commit(group: str) -> None:
             rows = self._in_restored_partitions(map(astuple, self._catalog.groups[group]), topics)
-            offsets = {tp: StoredOffset(copied_offset(offset, end), *rest) for tp, end, (offset, *rest) in rows}
+            offsets = {tp: StoredOffset(*commit_before((at, text), end), *rest) for tp, end, (at, text, *rest) in rows}
             self._writer.commit(group, offsets, only_missing)
 
         def position(group: str) -> None:

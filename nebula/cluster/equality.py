@@ -56,16 +56,11 @@ def without_closing_configs(configs: Mapping[str, str]) -> dict[str, str]:
     return {name: value for name, value in configs.items() if name not in (RESTORING, MIRROR, FENCED, FENCED_BY)}
 
 
-def copied_offset(offset: Offset, copy_end: Offset) -> Offset:
-    """The offset that a group has in the copy of a partition."""
-    return min(offset, copy_end)
-
-
 def copied_queue_position(
     start: Offset, spans: Iterable[StoredSpan], copy_end: Offset
 ) -> tuple[Offset, list[StoredSpan]]:
     """The start offset and the spans that a share group has in the copy of a partition."""
-    return copied_offset(start, copy_end), spans_before(spans, copy_end)
+    return min(start, copy_end), spans_before(spans, copy_end)
 
 
 def named_schemas(records: Iterable[Record]) -> set[int | str]:

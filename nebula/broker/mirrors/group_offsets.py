@@ -22,11 +22,11 @@ from nebula.broker.coordinators.consumer_groups import Coordinators, GroupShard
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.environment import CONTROLLER
-from nebula.cluster.equality import copied_offset
 from nebula.cluster.groups.records import MIRROR_WRITERS, Committed, OffsetWriter
 from nebula.cluster.mirrors import SetMirror, mirror_origin
 from nebula.cluster.topics import Topic
 from nebula.model import NebulaError, NotLeading, Offset, Term
+from nebula.records.committed_progress import commit_before
 
 OFFSET_UNITS = 30
 """The cost of comparing and encoding one offset, in units of `Pace`."""
@@ -175,7 +175,8 @@ class MirroredOffsets:
             old = group.offsets.get(tp)
             old = old if old is not None and self._cluster.is_current_topic(row.topic, old) else None
             topic_id = bytes.fromhex(topic.topic_id)
-            copy = Committed(copied_offset(row.offset, row.end), -1, row.metadata, now_ms, topic_id, row.offset, writer)
+            offset, metadata = commit_before((row.offset, row.metadata), row.end)
+            copy = Committed(offset, -1, metadata, now_ms, topic_id, row.offset, writer)
             is_outdated = row.has_taken_over and old is not None and old.time_ms < mirror.created_ms
             new, outcome = next_offset(old, copy, read is None or row.topic in read, is_outdated)
             if new is not None and new != old:
