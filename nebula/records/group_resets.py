@@ -23,6 +23,8 @@ PACKED_SPAN = struct.Struct(">qqbhq")
 MAX_OFFSET = (1 << 63) - 1
 FINISHED_STATES = (2, 4)
 """The states "acknowledged" and "archived" of KIP-932."""
+PASSED_STATE = 5
+"""The state of records that are finished unless their key waits; see `nebula.cluster.shares.positions`."""
 
 
 class RecordOffsets:
@@ -120,16 +122,33 @@ def plan_share_reset(
     rows = list(PACKED_SPAN.iter_unpack(spans))
     finished = [range(first, end) for first, end, state, *_rest in rows if state in FINISHED_STATES]
     plan = _plan(start, finished, target, may_keep, records)
+    if passed := [range(first, end) for first, end, state, *_rest in rows if state == PASSED_STATE]:
+        plan = _count_passed(plan, passed, next(row[4] for row in reversed(rows) if row[2] == PASSED_STATE), records)
+        if may_keep and 0 <= start < target:
+            plan = plan._replace(repeated=0)
     if not (may_keep and 0 <= start < target):
         return plan._replace(skips_before=target) if is_latest else plan
     later = (PACKED_SPAN.pack(max(first, plan.offset), end, *rest) for first, end, *rest in rows if end > plan.offset)
     return plan._replace(spans=b"".join(later), skips_before=target)
 
 
+def _count_passed(plan: PartitionReset, passed: Sequence[range], stored: int, records: RecordOffsets) -> PartitionReset:
+    """Correct the counts of a plan that has taken all passed records as unfinished."""
+    before = sum(records.count(each.start, min(each.stop, plan.offset)) for each in passed)
+    after = sum(records.count(max(each.start, plan.offset), each.stop) for each in passed)
+    waiting = ~stored if stored < 0 else before + after
+    return plan._replace(
+        skipped=plan.skipped - max(0, before - waiting),
+        repeated=plan.repeated + max(0, after - max(0, waiting - before)),
+        counted=range(plan.counted.start, max(plan.counted.stop, passed[-1].stop)),
+    )
+
+
 def jobs_to_deliver(tp: TopicPartition, start: Offset, spans: Iterable[Sequence[int]]) -> list[JobRange]:
     """The jobs that a share group gets from their partition after a reset, so that their retries would repeat them."""
     found, at = [], start
-    for first, end in (row[:2] for row in spans if row[2] in FINISHED_STATES):
+    # A passed job is finished, or was never delivered and so has no retry.
+    for first, end in (row[:2] for row in spans if row[2] in (*FINISHED_STATES, PASSED_STATE)):
         if at < first:
             found.append(JobRange(*tp, at, first))
         at = max(at, end)

@@ -23,19 +23,30 @@ NO_JOB = "-"
 class Queue:
     """A partition whose log is a string: each letter is a job of that tenant."""
 
-    def __init__(self, log="", turns=None, settings=SETTINGS):
-        self.log, self.turns, self.settings = "", turns or TenantTurns(), settings
+    def __init__(self, log="", turns=None, settings=SETTINGS, may_position=False):
+        self.log, self.turns, self.settings, self.may_position = "", turns or TenantTurns(), settings, may_position
         self.machine = SharePartition(0)
-        self.lines = FairPartition(self.machine, self.turns)
+        self.lines = FairPartition(self.machine, self.turns, may_position)
         self.publish(log)
 
     def publish(self, log):
         self.log += log
-        unread = range(self.lines.next_unread(), len(self.log))
-        self.lines.add(TenantRun(None if self.log[at] == NO_JOB else ord(self.log[at]), at, at + 1) for at in unread)
+        self.read(len(self.log))
+
+    def runs(self, first, count):
+        offsets = range(first, min(len(self.log), first + count))
+        return [TenantRun(None if self.log[at] == NO_JOB else ord(self.log[at]), at, at + 1) for at in offsets]
+
+    def read(self, count):
+        self.lines.add(self.runs(self.lines.next_unread(), count))
         self.lines.sync(self.settings)
 
+    def refill(self):
+        while self.lines.wanting:
+            self.lines.refill(self.runs(self.lines.next_dropped(), 7))
+
     def take(self):
+        self.refill()
         line = self.lines.next_line()
         return None if line is None else self.lines.acquire(line, "m", 0.0, self.settings)[0].first
 
@@ -55,11 +66,11 @@ class Queue:
             self.finish(at)
         return found
 
-    def fail_over(self):
+    def fail_over(self, reads=True):
         self.lines.close()
         self.machine, self.turns = SharePartition(self.machine.start, self.machine.stored_spans()), TenantTurns()
-        self.lines = FairPartition(self.machine, self.turns)
-        self.publish("")
+        self.lines = FairPartition(self.machine, self.turns, self.may_position)
+        self.read(len(self.log) if reads else 0)
 
 
 class OffsetRunsTests(SynchronousTestCase):

@@ -22,7 +22,9 @@ from nebula.cluster.groups.consumer import TopicIdPartition
 from nebula.cluster.groups.share import NewState
 from nebula.cluster.mirrors import mirror_origin
 from nebula.cluster.shares import RecordState, SharePartition, ShareRefused, StoredSpan
+from nebula.cluster.shares.positions import without_positions
 from nebula.cluster.shares.records import ShareKey, ShareState
+from nebula.levels import ELEVENTH
 from nebula.model import Offset, Term
 from nebula.wire import errors
 
@@ -59,6 +61,8 @@ class MirroredQueues:
 
     async def apply(self, term: Term, mirror: str, name: str, rows: Sequence[SourcePosition]) -> list[OffsetFinding]:
         """Apply the positions of one group. Return what is not equal afterwards."""
+        if not self._cluster.finalized(ELEVENTH):
+            rows = [row._replace(spans=without_positions(row.spans)) for row in rows]
         keys = {key: row for row in rows if (key := self._key(mirror, name, row)) is not None}
         examples: dict[OffsetOutcome, str] = {} if len(keys) == len(rows) else {"capped": ""}
         try:

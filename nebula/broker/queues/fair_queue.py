@@ -8,14 +8,18 @@ from typing import Protocol
 from nebula.broker.process.turns import Turns
 from nebula.broker.queues.key_reader import KeyedPartition, KeyReader, KeySource
 from nebula.broker.queues.tenant_limiter import AskForTickets, TenantLimiter
-from nebula.cluster.shares import SharePartition
+from nebula.cluster.shares import SharePartition, ShareSettings
+from nebula.cluster.shares.positions import Tenant
+from nebula.cluster.shares.records import ShareKey
 from nebula.cluster.shares.tenant_allocation import HANDOVER_S
-from nebula.cluster.shares.tenants import FairPartition, Tenant, TenantTurns
+from nebula.cluster.shares.tenants import FairPartition, TenantTurns
+from nebula.records.retries import retry_topic
 
 
 class FairSource(KeySource, Protocol):
     """The members of `LedSharePartition` that a fair queue uses."""
 
+    key: ShareKey
     machine: SharePartition | None
 
     def notify_available(self) -> None: ...
@@ -24,9 +28,9 @@ class FairSource(KeySource, Protocol):
 class FairQueue:
     """Keeps the lines of a queue's partitions up to date with their logs and their state machines."""
 
-    def __init__(self, waiting: Collection[object], reader: KeyReader, turns: Turns, isolation: str) -> None:
-        """`waiting` has the queue's waiting fetches. The lines are valid only for one `isolation` level."""
-        self._waiting, self._reader, self._node_turns, self.isolation = waiting, reader, turns, isolation
+    def __init__(self, waiting: Collection[object], reader: KeyReader, turns: Turns, settings: ShareSettings) -> None:
+        """`waiting` has the queue's waiting fetches."""
+        self._waiting, self._reader, self._node_turns, self._settings = waiting, reader, turns, settings
         self.turns = TenantTurns()
         self.limiter: TenantLimiter | None = None
         """The limiter, while the queue has a limit per key."""
@@ -35,6 +39,10 @@ class FairQueue:
         """The partitions whose running jobs may have changed since `refresh`."""
         self._handed_over = deque[tuple[float, list[Tenant]]]()
         """The running jobs of partitions that this node has lost, with the time until which they count."""
+
+    def suits(self, settings: ShareSettings) -> bool:
+        """Whether the lines stay valid with these settings."""
+        return (settings.isolation, settings.may_position) == (self._settings.isolation, self._settings.may_position)
 
     def set_limit(self, limit: int | None, ask: AskForTickets) -> None:
         """Set or remove the limit of running jobs per key."""
@@ -58,7 +66,10 @@ class FairQueue:
         """The keys of a partition that is served. The first call begins to read them."""
         if (found := self._partitions.get(led)) is None:
             assert led.machine is not None
-            found = KeyedPartition(led, FairPartition(led.machine, self.turns), partial(self._keys_read, led))
+            tp = led.replica.tp  # a reset rebuilds the state of a retry topic from its plain spans
+            may_position = self._settings.may_position and not (tp and tp.topic == retry_topic(led.key.group))
+            lines = FairPartition(led.machine, self.turns, may_position)
+            found = KeyedPartition(led, lines, partial(self._keys_read, led))
             self._partitions[led] = found
             self._reader.partitions.add(found)
             found.lines.sync(led.settings)
@@ -96,7 +107,7 @@ class FairQueue:
             # A deposed leader releases the jobs of workers that have only moved on to the new one.
             if led.alive and (found := self._partitions.get(led)) is not None:
                 found.lines.sync(led.settings)
-                if found.lines.unknown:
+                if found.lines.unknown or found.lines.wanting:
                     self._reader.request(found)
         if self.limiter is not None:
             self.limiter.drop_expired()

@@ -1,6 +1,6 @@
 """Reads the keys of fair queues ahead of their deliveries, in time slices and within a share of `max_memory`."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import blake2b
@@ -12,7 +12,8 @@ from nebula.broker.process.turns import SlicedQueue
 from nebula.broker.queues.reader import deliverable_end, walk_batches
 from nebula.broker.replicas.replica import Replica
 from nebula.cluster.shares import ShareSettings
-from nebula.cluster.shares.tenants import FairPartition, Tenant, TenantRun
+from nebula.cluster.shares.positions import Tenant
+from nebula.cluster.shares.tenants import FairPartition, TenantRun
 from nebula.model import Buffer, InvalidBatch, Offset
 from nebula.records.batch import Header
 from nebula.records.record import record_keys
@@ -68,7 +69,7 @@ class KeyReader:
 
     def request(self, partition: KeyedPartition) -> None:
         """Read a partition's further keys soon, if it has any."""
-        if partition.lines.unknown or partition.has_unread:
+        if partition.lines.unknown or partition.lines.wanting or partition.has_unread:
             self._requested[partition] = None
             self._continue_soon()
 
@@ -98,29 +99,38 @@ class KeyReader:
         )
 
     def _read(self, partition: KeyedPartition) -> Iterator[None]:
-        """Read the next batches of a partition, and yield after each step. Keys of running jobs are read first."""
+        """Read the next batches of a partition, and yield after each step.
+
+        The keys of running jobs are read first, and then the jobs that lines have dropped and need now.
+        """
         if not self._is_served(partition):
             return
         lines, replica = partition.lines, partition.source.replica
         lines.machine.trim(replica.log_start)
         lines.unknown = {offset for offset in lines.unknown if offset >= lines.machine.start}
-        is_lookup = bool(lines.unknown)
-        partition.is_full = not is_lookup and partition.has_unread and not self._has_memory(lines)
+        take: Callable[[Sequence[TenantRun]], None]
+        if lines.unknown:
+            first, take, needs_more = min(lines.unknown), lines.identify, lambda: bool(lines.unknown)
+        elif lines.wanting:
+            first, take, needs_more = lines.next_dropped(), lines.refill, lambda: bool(lines.wanting)
+        else:
+            first, take, needs_more = lines.next_unread(), lines.add, lambda: self._has_memory(lines)
+        partition.is_full = partition.has_unread and not needs_more()
         if partition.is_full:
             return
         try:
-            runs = _read_runs(partition.source, min(lines.unknown) if is_lookup else lines.next_unread())
+            runs = _read_runs(partition.source, first)
         except (CorruptLog, NotLocal, OSError) as error:
             replica.read_failed(error)
             partition.error = error
             return partition.on_read()
         partition.error = None
         while step := list(islice(runs, STEP_RECORDS)):
-            (lines.identify if is_lookup else lines.add)(_joined(step))
+            take(list(_joined(step)))
             partition.on_read()
             self.request(partition)
             yield
-            if not (self._is_served(partition) and (lines.unknown if is_lookup else self._has_memory(lines))):
+            if not (self._is_served(partition) and needs_more()):
                 return
 
 

@@ -274,6 +274,8 @@ class LedSharePartition:
         await self.persist()
         if not self.end_code:
             self.machine = machine
+            if machine.keys.is_in_use:
+                self.queue.review_settings()
             self._start_dead_letters(machine, machine.pending_dead_letters())
             self.notify_available()
 

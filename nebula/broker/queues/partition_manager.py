@@ -27,6 +27,7 @@ from nebula.cluster.shares import ShareSettings
 from nebula.cluster.shares.acknowledgements import ShareOutcome
 from nebula.cluster.shares.records import ShareKey
 from nebula.cluster.shares.volatile import VolatileState
+from nebula.levels import ELEVENTH
 from nebula.wire import errors
 from nebula.wire.queue_restrictions import IS_LIMITED, IS_PAUSED, LACKS_SLOTS, QueueRestrictions
 
@@ -68,6 +69,8 @@ class CachedSettings(NamedTuple):
     own: Mapping[str, str] | None
     cluster: Mapping[str, str]
     settings: ShareSettings
+    circumstances: tuple[bool, bool]
+    """The result of `LedSharePartitions._circumstances`, on which the settings depend too."""
 
 
 class LedSharePartitions:
@@ -129,22 +132,37 @@ class LedSharePartitions:
         state, cached = self._cluster.state, self._settings.get(group)
         own = state.group_configs.get(group)
         if cached is None or cached.own is not own or cached.cluster is not state.cluster_configs:
-            cached = CachedSettings(
-                own, state.cluster_configs, share_settings(group, self._configs(group), self._clock.wall_ms())
-            )
+            settings = share_settings(group, self._configs(group), self._clock.wall_ms())
+            has_level, needs_keys = circumstances = self._circumstances(group)
+            settings = settings._replace(may_position=has_level and settings.restrictions.is_fair)
+            if needs_keys:  # the keys take turns until their positions are gone
+                settings = settings._replace(
+                    restrictions=settings.restrictions._replace(is_fair=True), is_restricted=True
+                )
+            cached = CachedSettings(own, state.cluster_configs, settings, circumstances)
             if group in self._queues:
                 self._settings[group] = cached
                 self._restrict(group, cached.settings)
         return cached.settings
 
+    def _circumstances(self, group: str) -> tuple[bool, bool]:
+        """Whether the cluster's level allows positions, and whether a partition of the group depends on them."""
+        machines = (led.machine for led in self._partitions_of(group) if not led.end_code)
+        return self._cluster.finalized(ELEVENTH), any(each is not None and each.keys.is_in_use for each in machines)
+
+    def _review_settings(self, group: str) -> ShareSettings:
+        if group in self._settings and self._settings[group].circumstances != self._circumstances(group):
+            del self._settings[group]
+        return self.settings(group)
+
     def _restrict(self, group: str, settings: ShareSettings) -> None:
         """Create, update or remove the objects that limit a group's queue, and let its keys take turns."""
         queue, limits = self._queues[group], QueueRestrictions() if self.is_stopping else settings.restrictions
-        if queue.fair is not None and not (limits.is_fair and queue.fair.isolation == settings.isolation):
+        if queue.fair is not None and not (limits.is_fair and queue.fair.suits(settings)):
             queue.fair.close()
             queue.fair = None
         if limits.is_fair:
-            queue.fair = queue.fair or FairQueue(queue.waiting, self._key_reader, self._turns, settings.isolation)
+            queue.fair = queue.fair or FairQueue(queue.waiting, self._key_reader, self._turns, settings)
             ask_for_tickets = partial(self._allocators.ask, allocate_tenant_tickets, group)
             queue.fair.set_limit(limits.max_running_jobs_per_key, ask_for_tickets)
         if limits.has_total_limit:
@@ -181,6 +199,7 @@ class LedSharePartitions:
         It is dropped when it has neither partitions nor members."""
         if group not in self._queues:
             self._queues[group] = ShareQueue(self._turns.soon, self.states.write, self._clock)
+            self._queues[group].review_settings = partial(self._review_settings, group)
         return self._queues[group]
 
     def has_start(self, group: str) -> bool:
@@ -301,7 +320,7 @@ class LedSharePartitions:
                 self._settings.pop(group, None)
                 del self._queues[group]
                 continue
-            until_ms = self.settings(group).restrictions.paused_until_ms
+            until_ms = self._review_settings(group).restrictions.paused_until_ms
             if until_ms is not None and until_ms <= self._clock.wall_ms():
                 del self._settings[group]
             queue.offer_withheld()

@@ -10,8 +10,9 @@ from twisted.internet.defer import Deferred
 from nebula.broker.process.turns import Turns
 from nebula.broker.queues.demand_reporter import DemandReporter
 from nebula.cluster.shares.allocation import SLOT_LEASE_S
+from nebula.cluster.shares.positions import Tenant
 from nebula.cluster.shares.tenant_allocation import TenantCounts, TenantDemand
-from nebula.cluster.shares.tenants import Tenant, TenantTurns
+from nebula.cluster.shares.tenants import TenantTurns
 
 RETURN_S = 0.15
 """Seconds after a fetch in which a worker with a free handler asks again."""

@@ -77,6 +77,8 @@ class ShareQueue:
         """The limiter, while the group has limits on the jobs of all keys together."""
         self.fair: FairQueue | None = None
         """The state of the keys' turns, while the group has them."""
+        self.review_settings: Callable[[], object] = lambda: None
+        """Applies the group's settings again, because a partition's state needs its keys to be read."""
         self.write_stuck_at = -inf
         """When a state write of some partition was last found to be stuck."""
         self._is_withheld = False

@@ -2,6 +2,8 @@
 
 from array import array
 from bisect import bisect_left, bisect_right
+from collections.abc import Iterator
+from itertools import batched, islice
 
 from nebula.model import Offset
 
@@ -20,6 +22,10 @@ class OffsetRuns:
         """The number of runs."""
         return (len(self._bounds) - self._head) // 2
 
+    def __iter__(self) -> Iterator[tuple[Offset, ...]]:
+        """The first offset and the end of each run."""
+        return batched(islice(self._bounds, self._head, None), 2, strict=True)
+
     @property
     def first(self) -> Offset:
         """The lowest offset of a set that is not empty."""
@@ -29,6 +35,14 @@ class OffsetRuns:
         """The first offset from `offset` on that is not in the set."""
         at = bisect_right(self._bounds, offset, self._head)
         return self._bounds[at] if at % 2 else offset
+
+    def within(self, first: Offset, end: Offset) -> Iterator[tuple[Offset, Offset]]:
+        """The parts of the runs between two offsets."""
+        bounds = self._bounds
+        for at in range(bisect_right(bounds, first, self._head) // 2 * 2, len(bounds), 2):
+            if bounds[at] >= end:
+                return
+            yield max(first, bounds[at]), min(end, bounds[at + 1])
 
     def add(self, first: Offset, end: Offset) -> None:
         self._assign(first, end, 0)

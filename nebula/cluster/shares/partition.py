@@ -14,6 +14,7 @@ from nebula.cluster.shares.acknowledgements import (
     AcknowledgeType,
     ShareOutcome,
 )
+from nebula.cluster.shares.positions import KeyPositions
 from nebula.cluster.shares.settings import MAX_WORKER_LOCKS, ShareSettings
 from nebula.cluster.shares.spans import (
     ACKNOWLEDGED,
@@ -22,6 +23,7 @@ from nebula.cluster.shares.spans import (
     ARCHIVING,
     AVAILABLE,
     GIVEN_UP_STATES,
+    PASSED,
     TERMINAL_STATES,
     UNBOUNDED,
     Acquired,
@@ -84,13 +86,14 @@ class SharePartition:
         self._halves: dict[int, tuple[Offset, int]] = {}
         """By delivery count: the end of the span of suspect records that is being delivered in halves,
         and the size of a half."""
-        for first, end, state, delivery_count, due_ms in stored:
+        self.keys = KeyPositions()
+        for first, end, state, delivery_count, due_ms in self.keys.load(stored):
             if end > self.end:
                 self._extend(first)
                 until = now + min(due_ms - wall_ms, MAX_DELAY_MS) / 1000 if due_ms > wall_ms else 0.0
                 self._spans.append(RecordSpan(max(first, self.end), end, RecordState(state), delivery_count, "", until))
                 self.end = end
-        self._advance_start()
+        self.advance_start()
 
     def mark_dirty(self) -> None:
         """Require the state to be stored again, although it has not changed."""
@@ -113,7 +116,7 @@ class SharePartition:
         return sum(
             end - first
             for first, end, state, delivery_count, _member, _until in self._spans
-            if delivery_count or (state is not ACKNOWLEDGED and state is not ARCHIVED)
+            if delivery_count or (state is not ACKNOWLEDGED and state is not ARCHIVED and state is not PASSED)
         )
 
     def acquirable_count(self, wanted: int, settings: ShareSettings) -> int:
@@ -133,8 +136,8 @@ class SharePartition:
         return sum(
             end - first
             for first, end, state, _count, _member, _until in self._spans
-            if state is ACKNOWLEDGED or state is ARCHIVED
-        )
+            if state is ACKNOWLEDGED or state is ARCHIVED or state is PASSED
+        ) - self.keys.count_waiting(self._spans)
 
     @property
     def next_lock_expiry(self) -> float:
@@ -161,6 +164,8 @@ class SharePartition:
             if delivery_count or state is not AVAILABLE:
                 due_ms = wall_ms + round((until - now) * 1000) if until else 0
                 rows.append(_new_tuple(StoredSpan, (first, end, _CODES[state], delivery_count, due_ms)))
+        if self.keys.is_in_use:
+            self.keys.store(rows, self.start)
         return rows
 
     # ── acquisition ───────────────────────────────────────────────────────────────────────────────────────────────────
@@ -300,7 +305,7 @@ class SharePartition:
             self._update(
                 taken, lambda part: RecordSpan(part.first, part.end, ACQUIRED, part.delivery_count + 1, member, until)
             )
-        self._advance_start()
+        self.advance_start()
         return found
 
     def _acquire_at_end(self, member: str, end: Offset, limit: int, until: float) -> Acquired:
@@ -327,7 +332,7 @@ class SharePartition:
             if span.state is RecordState.AVAILABLE:
                 self._update(span, lambda part: RecordSpan(part.first, part.end, RecordState.ARCHIVED))
                 self.version += 1
-        self._advance_start()
+        self.advance_start()
 
     # ── acknowledgements and expired locks ────────────────────────────────────────────────────────────────────────────
 
@@ -344,7 +349,7 @@ class SharePartition:
         is_accepted = len(batches) == 1 and self._accept_span(member, batches[0])
         if not is_accepted:
             self._acknowledge_atomically(member, batches, now, settings)
-        self._advance_start()
+        self.advance_start()
         if self.start < self._renewed_end and self.end - self.start >= settings.max_record_locks:
             if not settings.restrictions.is_fair:  # `merge_complete` does more
                 self._discount_after_long_jobs()
@@ -417,7 +422,7 @@ class SharePartition:
                 if kind == AcknowledgeType.RENEW and not settings.renew_enabled:
                     text = "The group has share.renew.acknowledge.enable=false."
                     raise ShareRefused(errors.INVALID_RECORD_STATE, text)
-                if span.state is ACKNOWLEDGED and member in self._workers:
+                if span.state in (ACKNOWLEDGED, PASSED) and member in self._workers:
                     continue  # another worker has finished it late
                 if span.state is not RecordState.ACQUIRED or span.member != member:
                     text = (
@@ -461,7 +466,7 @@ class SharePartition:
         for first, end in running:
             self._extend(end)
             for span in self._between(first, end):
-                added = span.size if span.state is AVAILABLE else 0
+                added = span.size if span.state is not ACQUIRED else 0
                 if (span.has_no_holder or span.member == member) and added <= room:
                     self._update(span, partial(_reclaimed, member, now + settings.lock_s))
                     self._workers.setdefault(member, False)
@@ -503,7 +508,7 @@ class SharePartition:
             self._update(span, partial(self._after_lost_lock, settings))
             self.outcomes[outcome] += span.size
         self.version += len(found)
-        self._advance_start()
+        self.advance_start()
         return bool(found)
 
     def _after_lost_lock(self, settings: ShareSettings, span: RecordSpan) -> RecordSpan:
@@ -533,7 +538,7 @@ class SharePartition:
         self._spans = [span.part(log_start, span.end) for span in self._spans if span.end > log_start]
         self.start = log_start
         self.version += 1
-        self._advance_start()
+        self.advance_start()
         return True
 
     # ── dead letters ──────────────────────────────────────────────────────────────────────────────────────────────────
@@ -548,7 +553,7 @@ class SharePartition:
             if span.state is RecordState.ARCHIVING:
                 self._update(span, lambda part: part._replace(state=RecordState.ARCHIVED))
                 self.version += 1
-        self._advance_start()
+        self.advance_start()
 
     # ── spans ─────────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -566,6 +571,11 @@ class SharePartition:
             if span.state in TERMINAL_STATES:
                 self._update(span, lambda part: RecordSpan(part.first, part.end, ACKNOWLEDGED))
         return [span for span in found if span.state not in TERMINAL_STATES]
+
+    def set_state(self, first: Offset, end: Offset, state: RecordState) -> None:
+        """Move records into or out of the state PASSED, by the rules of `positions`."""
+        for span in self._between(first, end):
+            self._update(span, lambda part: RecordSpan(part.first, part.end, state))
 
     def _extend(self, end: Offset) -> None:
         """Cover the offsets up to `end`, too."""
@@ -592,14 +602,18 @@ class SharePartition:
         whole = self._spans[at]
         if changed.delivery_count and changed.state in GIVEN_UP_STATES and part.state not in GIVEN_UP_STATES:
             self.outcomes[ShareOutcome.GIVEN_UP] += part.size
+        if part.state is PASSED and changed.state is not ARCHIVED:  # whoever archives them knows how many have waited
+            self.keys.waiting = max(0, self.keys.waiting - part.size)
         before = [whole.part(whole.first, part.first)] if whole.first < part.first else []
         after = [whole.part(part.end, whole.end)] if part.end < whole.end else []
         low = max(0, at - 1)
         around = [*self._spans[low:at], *before, changed, *after, *self._spans[at + 1 : at + 2]]
         self._spans[low : at + 2] = merge_adjacent(around)
 
-    def _advance_start(self) -> None:
+    def advance_start(self) -> None:
         """Advance `start` past the records in a terminal state."""
+        if self.keys.end and self.keys.settle(self._spans):
+            self.version += 1
         count = 0
         while count < len(self._spans) and self._spans[count].state in TERMINAL_STATES:
             count += 1
@@ -684,8 +698,8 @@ def _undelivered(span: RecordSpan) -> RecordSpan:
 
 
 def _reclaimed(member: str, until: float, span: RecordSpan) -> RecordSpan:
-    """The span with its worker again. An available one gets back the delivery that `_undelivered` has removed."""
-    return RecordSpan(span.first, span.end, ACQUIRED, span.delivery_count + (span.state is AVAILABLE), member, until)
+    """The span with its worker again. One without a lock gets back the delivery that `_undelivered` has removed."""
+    return RecordSpan(span.first, span.end, ACQUIRED, span.delivery_count + (span.state is not ACQUIRED), member, until)
 
 
 def _acknowledged(kind: int, now: float, due: float, settings: ShareSettings, span: RecordSpan) -> RecordSpan:

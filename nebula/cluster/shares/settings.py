@@ -51,6 +51,8 @@ class ShareSettings(NamedTuple):
     restrictions: QueueRestrictions = QueueRestrictions()
     is_restricted: bool = False
     """Whether the group is paused, limited or fair. Other groups pay only for reading this field."""
+    may_position: bool = False
+    """Whether keys may get positions: the group is fair, and the cluster's level allows it."""
     pause_end_ms: int = 0
     """nebula.paused.until: the end of the latest pause, also if it is over; 0 if there was none."""
 

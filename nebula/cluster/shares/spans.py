@@ -18,6 +18,8 @@ class RecordState(IntEnum):
     """Rejected, or at the delivery count limit. The record's dead letter is not written yet."""
     ARCHIVED = 4
     """Never delivered again, although no member has accepted it. Offsets without a record have this state too."""
+    PASSED = 5
+    """Waiting or complete, as the position of the record's key says. This state is Nebula's own; see `positions`."""
 
     @property
     def is_terminal(self) -> bool:
@@ -25,7 +27,7 @@ class RecordState(IntEnum):
         return self in (RecordState.ACKNOWLEDGED, RecordState.ARCHIVED)
 
 
-AVAILABLE, ACQUIRED, ACKNOWLEDGED, ARCHIVING, ARCHIVED = RecordState
+AVAILABLE, ACQUIRED, ACKNOWLEDGED, ARCHIVING, ARCHIVED, PASSED = RecordState
 """Module-level aliases for the loops over thousands of spans per acknowledgement,
 where attribute lookups would dominate."""
 GIVEN_UP_STATES = (ARCHIVING, ARCHIVED)
@@ -57,8 +59,8 @@ class RecordSpan(NamedTuple):
 
     @property
     def has_no_holder(self) -> bool:
-        """Whether the records are unfinished, and no member has them."""
-        return self.state is AVAILABLE or (self.state is ACQUIRED and not self.member)
+        """Whether the records are unfinished or may be, and no member has them."""
+        return self.state in (AVAILABLE, PASSED) or (self.state is ACQUIRED and not self.member)
 
     @property
     def delayed(self) -> bool:

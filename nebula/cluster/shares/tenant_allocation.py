@@ -19,7 +19,7 @@ from math import inf
 from typing import NamedTuple
 
 from nebula.cluster.shares.allocation import GRACE_S, Allocator
-from nebula.cluster.shares.tenants import Tenant
+from nebula.cluster.shares.positions import Tenant
 from nebula.model import NodeRun
 
 HANDOVER_S = 5.0

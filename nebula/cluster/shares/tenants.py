@@ -1,41 +1,50 @@
 """Fair queues: a record's key is its *tenant*, and the tenants take turns.
 
 The leader reads the keys ahead of the deliveries, and keeps a *line* of waiting offsets for each tenant and partition.
-The lines are only an index. `SharePartition` remains the authority on each record, and nothing else is stored.
+The lines are only an index. `SharePartition` remains the authority on each record.
 
 A job that is delivered before older ones leaves a *gap* of waiting jobs behind it. Gaps are what fairness costs,
-because each write of the state has a span for each. The length of a gap costs nothing.
+because each write of the state has a span for each. The length of a gap costs nothing. The tenant of a long line gets
+a position (`positions.py`), so that its gaps can be closed, and its line needs to hold only its next jobs.
 
 Rules:
 
 1. The next job is the oldest of the line whose tenant has the fewest running jobs. Among equals, it is that of the
    line that has had this number for longest. So the tenants take turns, and so do the lines of one tenant.
 2. With a limit per tenant, a job needs a ticket (`tenant_allocation.py`). A line without one holds back no other.
-3. A long line opens a gap only while there are fewer than `LONG_LINE_GAPS`, which keeps the rest for tenants with few
-   jobs. At `MAX_GAPS`, jobs are delivered in their order. A line that must wait for that is *parked*.
-4. Every unfinished job that was read is in a line, is running, or is held back. A line may still have jobs that have
-   ended in another way, so each is checked before its delivery.
+3. A long line without a position opens a gap only while there are fewer than `LONG_LINE_GAPS`, which keeps the rest
+   for other tenants. At `MAX_GAPS`, jobs are delivered in their order. A line that must wait for that is *parked*.
+4. Every unfinished job that was read is in a line, is running, is held back, or is to be read again. A line may still
+   have jobs that have ended in another way, so each is checked before its delivery.
 5. Only jobs that were delivered count against the limit of record locks.
+6. Spans become PASSED only if all their offsets are known to allow it. A waiting job is `_covered` from its tenant's
+   position on, until it leaves its line. A complete job is noted if no position covers it, and a later position of its
+   tenant begins after it. A position never passes the first job of its line, or one that is to be read again.
 """
 
 from collections import OrderedDict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, count, islice
 from operator import attrgetter, countOf
 from typing import NamedTuple
 
 from nebula.cluster.shares.offset_runs import OffsetRuns
 from nebula.cluster.shares.partition import SharePartition
+from nebula.cluster.shares.positions import MAX_POSITIONS, Tenant
 from nebula.cluster.shares.settings import ShareSettings
-from nebula.cluster.shares.spans import ACQUIRED, ARCHIVING, AVAILABLE, Acquired
+from nebula.cluster.shares.spans import ACKNOWLEDGED, ACQUIRED, ARCHIVING, AVAILABLE, PASSED, UNBOUNDED, Acquired
 from nebula.model import Offset
 
-Tenant = int
-"""The digest of a key."""
 MAX_GAPS, LONG_LINE_GAPS = 10_000, 1_000
 """The bounds of rule 3. Each gap adds 20 bytes to each write of the state."""
 SHORT_LINE_RUNS = 10
 """The most runs of adjacent jobs in a line that is not long."""
+FREE_GAPS = 8
+"""The gaps that cost too little to be replaced by positions. With more positions than that, their number applies."""
+CACHED_RUNS, MIN_CACHED_RUNS = 20_000, 64
+"""The runs that the lines with positions hold together, and the least share of one. Further ones are read again."""
+READ_THROUGH = 1_000
+"""The most complete records in a span whose keys are read all the same, so that it can become PASSED."""
 MAX_CHECKS = 1_000
 """The lines that one search may park or correct, and the parked ones that a tick returns. That takes milliseconds."""
 MIN_WINDOW = 2
@@ -56,7 +65,7 @@ class TenantRun(NamedTuple):
 class Line(OffsetRuns):
     """The waiting jobs of one tenant in one partition."""
 
-    __slots__ = ("parked_at", "partition", "running", "tenant", "turn")
+    __slots__ = ("complete_end", "parked_at", "partition", "running", "tenant", "turn")
 
     def __init__(self, partition: FairPartition, tenant: Tenant) -> None:
         super().__init__()
@@ -65,6 +74,8 @@ class Line(OffsetRuns):
         """The line's rank by rule 1: the lowest pair is next."""
         self.parked_at: Offset | None = None
         """The first offset of a parked line."""
+        self.complete_end: Offset = 0
+        """An offset that follows all of the tenant's jobs that may be complete and PASSED."""
 
 
 class TenantTurns:
@@ -105,8 +116,17 @@ class TenantTurns:
 class FairPartition:
     """The lines of one share partition."""
 
-    def __init__(self, machine: SharePartition, turns: TenantTurns) -> None:
-        self.machine, self._turns = machine, turns
+    def __init__(self, machine: SharePartition, turns: TenantTurns, may_position: bool = False) -> None:
+        """:param may_position: whether further tenants may get positions."""
+        self.machine, self._turns, self._may_position = machine, turns, may_position
+        self._keys = keys = machine.keys
+        keys.positions = {tenant: at for tenant, at in keys.positions.items() if at < keys.end}
+        self._covered, self._complete = OffsetRuns(), OffsetRuns()
+        """The available and the complete offsets that may become PASSED (rule 6)."""
+        self._dropped: dict[Tenant, Offset] = {}
+        """For each tenant whose line has had no room, the offset from which its jobs are to be read again."""
+        self.wanting: set[Tenant] = set()
+        """Those of these tenants whose lines have room again."""
         self.lines: dict[Tenant, Line] = {}
         self.unknown: set[Offset] = set()
         """The running jobs whose tenants must be read, because they were not acquired through their lines."""
@@ -135,7 +155,8 @@ class FairPartition:
     @property
     def nbytes(self) -> int:
         """The memory of the lines."""
-        return LINE_BYTES * len(self.lines) + RUN_BYTES * (self._run_count + len(self._jobless))
+        runs = self._run_count + len(self._jobless) + len(self._covered) + len(self._complete)
+        return LINE_BYTES * len(self.lines) + RUN_BYTES * runs
 
     @property
     def is_out_of_gaps(self) -> bool:
@@ -147,6 +168,8 @@ class FairPartition:
     def next_unread(self) -> Offset:
         """The first offset whose tenant was not read yet, and may be needed."""
         while (span := self.machine.span_at(self._read_end)).state.is_terminal:
+            if self._may_position and span.first >= self.machine.start and span.size <= READ_THROUGH:
+                break
             self._read_end = span.end
         return self._read_end
 
@@ -154,12 +177,69 @@ class FairPartition:
         """Add the runs that begin at `next_unread`."""
         for tenant, first, end in runs:
             self._read_end = max(self._read_end, end)
-            if tenant is not None:
-                self._file(tenant, first, end)
+            self._add_run(tenant, first, end)
+
+    def next_dropped(self) -> Offset:
+        """The offset from which jobs are to be read again for the `wanting` tenants."""
+        return max(self.machine.start, min(map(self._dropped.__getitem__, self.wanting)))
+
+    def refill(self, runs: Sequence[TenantRun]) -> None:
+        """Add the dropped jobs among adjacent runs that were read again."""
+        start, end = runs[0].first, min(runs[-1].end, self.next_unread())
+        served = {
+            tenant: max(at, start)
+            for tenant, at in self._dropped.items()
+            if start <= max(at, self.machine.start) and at < end
+        }
+        for each in served:
+            del self._dropped[each]
+        for tenant, first, run_end in runs:
+            if tenant in served and max(first, served[tenant]) < min(run_end, end):
+                self._add_run(tenant, max(first, served[tenant]), min(run_end, end))
+        for each in served:
+            if end < self._read_end:
+                self._dropped.setdefault(each, end)
+            self._follow_line(each)
+
+    def _add_run(self, tenant: Tenant | None, first: Offset, end: Offset) -> None:
+        if tenant in self._keys.discards:
+            for low, high in self._keys.discards[tenant].within(first, end):
+                self._add_jobs(tenant, first, low)
+                self._add_jobs(None, low, high)
+                first = high
+        self._add_jobs(tenant, first, end)
+
+    def _add_jobs(self, tenant: Tenant | None, first: Offset, end: Offset) -> None:
+        """Put jobs that were read where their states belong (rule 4)."""
+        while first < end:
+            span = self.machine.span_at(first)
+            stop = min(end, span.end)
+            if span.state.is_terminal:
+                self._note_complete(tenant, first, stop)
+            elif tenant is None:
+                if span.state is not PASSED:
+                    self._add_jobless(first, stop)
+            elif span.state is PASSED:
+                covered = max(first, self._keys.positions.get(tenant, UNBOUNDED))
+                if covered < stop:
+                    self._add_waiting(tenant, covered, stop)
+                elif (line := self.lines.get(tenant)) is not None:
+                    line.complete_end = max(line.complete_end, stop)
+            elif span.state is AVAILABLE and not span.delivery_count and not span.until:
+                if self._keys.covers(tenant, first):
+                    self._covered.add(first, stop)
+                self._add_waiting(tenant, first, stop)
             else:
-                self._jobless.add(first, end)
-                if self.machine.span_at(first).first == first:
-                    self._skip_jobless(first)
+                self._covered.remove(first, stop)
+                self._file(tenant, first, stop)
+            first = stop
+
+    def _add_jobless(self, first: Offset, end: Offset) -> None:
+        self._jobless.add(first, end)
+        if self._may_position:
+            self._covered.add(first, end)
+        if self.machine.span_at(first).first == first:
+            self._skip_jobless(first)
 
     def identify(self, runs: Iterable[TenantRun]) -> None:
         """Take the tenants of `unknown` jobs from runs."""
@@ -180,7 +260,7 @@ class FairPartition:
             elif span.delayed:
                 self._held_back.update(dict.fromkeys(offsets, tenant))
             elif span.state is AVAILABLE:
-                self._add_to_line(tenant, first, offsets.stop)
+                self._add_to_line(tenant, first, offsets.stop, self._read_end)
             first = offsets.stop
 
     def _note_running(self, offset: Offset, tenant: Tenant) -> None:
@@ -194,7 +274,77 @@ class FairPartition:
         if end > first:
             self._jobless.remove(first, end)
             self.machine.skip(first, end)
+            self._covered.remove(first, end)
+            self._note_complete(None, first, end)
         return end > first
+
+    # ── positions ─────────────────────────────────────────────────────────────────────────────────────────────────────
+
+    def _max_runs(self) -> int:
+        return max(MIN_CACHED_RUNS, CACHED_RUNS // (len(self._keys.positions) or 1))
+
+    def _add_waiting(self, tenant: Tenant, first: Offset, end: Offset) -> None:
+        """Add jobs that were never delivered to their line. A long one gets a position, and a full one drops them."""
+        keys = self._keys
+        if keys.covers(tenant, first):
+            if tenant not in self._dropped and len(self.lines.get(tenant, ())) >= self._max_runs():
+                self._dropped[tenant] = first
+            if tenant in self._dropped:
+                return
+        line = self._add_to_line(tenant, first, end, first)
+        if len(line) <= SHORT_LINE_RUNS or tenant in keys.positions or not self._may_position:
+            return
+        if len(keys.positions) < MAX_POSITIONS and len(line) <= self._max_runs():
+            # The tenant's records in PASSED spans are complete, and those that follow are not read yet.
+            position = max(line.first, line.complete_end, keys.end if end < keys.end else 0)
+            keys.positions[tenant] = position
+            for run in line.within(position, UNBOUNDED):
+                self._covered.add(*run)
+
+    def _note_complete(self, tenant: Tenant | None, first: Offset, end: Offset) -> None:
+        """Let complete records become PASSED, unless a position covers them (rule 6)."""
+        if tenant is not None and (line := self.lines.get(tenant)) is not None:
+            line.complete_end = max(line.complete_end, end)
+        if (self._may_position or self._keys.end) and self.machine.start < end <= self._read_end:
+            if tenant is None or not self._keys.covers(tenant, end - 1):
+                self._complete.add(first, end)
+
+    def _follow_line(self, tenant: Tenant) -> None:
+        """Move a tenant's position to its next waiting job, or remove it if there is none."""
+        keys, line = self._keys, self.lines.get(tenant)
+        if tenant in self._dropped and 2 * len(line or ()) <= self._max_runs():
+            self.wanting.add(tenant)
+        else:
+            self.wanting.discard(tenant)
+        if line is None and tenant not in self._dropped and self._read_end >= keys.end:
+            del keys.positions[tenant]
+        else:
+            next_job = min(self._dropped.get(tenant, self._read_end), UNBOUNDED if line is None else line.first)
+            keys.positions[tenant] = max(keys.positions[tenant], next_job)
+
+    def _close_gaps(self) -> None:
+        """Turn the spans that rule 6 allows into PASSED ones, if that makes the state smaller."""
+        machine, keys = self.machine, self._keys
+        gaps = [
+            span
+            for span in machine.spans
+            if span.state is AVAILABLE
+            and not (span.delivery_count or span.until)
+            and self._covered.run_end(span.first) >= span.end
+        ]
+        if not keys.end and len(gaps) <= max(FREE_GAPS, len(keys.positions)):
+            return
+        complete = [
+            at for at in machine.spans if at.state is ACKNOWLEDGED and self._complete.run_end(at.first) >= at.end
+        ]
+        for first, end, state, *_rest in sorted(gaps + complete):
+            if state is AVAILABLE:
+                keys.waiting += end - first - sum(high - low for low, high in self._jobless.within(first, end))
+                self._jobless.remove(first, end)
+            (self._covered if state is AVAILABLE else self._complete).remove(first, end)
+            machine.set_state(first, end, PASSED)
+            keys.end = max(keys.end, end)
+        machine.advance_start()
 
     # ── following the state machine ───────────────────────────────────────────────────────────────────────────────────
 
@@ -205,8 +355,13 @@ class FairPartition:
         acquired = {offset for span in delivered if span.state is ACQUIRED for offset in range(span.first, span.end)}
         for offset in sorted(self._running.keys() - acquired):
             tenant = self._running.pop(offset)
-            self._file(tenant, offset, offset + 1)
+            if machine.span_at(offset).state.is_terminal:
+                self._note_complete(tenant, offset, offset + 1)
+            else:
+                self._file(tenant, offset, offset + 1)
             self._turns.count_running(tenant, -1)
+        if self._keys.end or (self._keys.positions and self.gaps > max(FREE_GAPS, len(self._keys.positions))):
+            self._close_gaps()
         self.unknown = acquired - self._running.keys()
         locked = sum([span.size for span in delivered if span.until or span.state is ARCHIVING])
         self.free_locks = machine.lock_limit(delivered, settings) - locked
@@ -215,8 +370,13 @@ class FairPartition:
     def tick(self) -> None:
         """Return the jobs whose delays have ended to their lines, and give parked lines another chance."""
         self.restore_held_back()
-        if self.machine.start:
-            self._jobless.remove(0, self.machine.start)
+        for tenant in self._keys.positions.keys() - self.lines.keys():
+            self._follow_line(tenant)
+        self.machine.advance_start()
+        if start := self.machine.start:
+            self._keys.trim(start)
+            for offsets in (self._jobless, self._covered, self._complete):
+                offsets.remove(0, start)
         while self._skip_jobless(self.machine.first_deliverable()):  # the job before them has ended in another way
             pass
         for line in list(islice(self._parked.values(), MAX_CHECKS // 4)):
@@ -258,13 +418,17 @@ class FairPartition:
     def _check(self, line: Line) -> bool:
         """Whether a line's first job may be delivered. If not, correct the line (rule 4) or park it (rule 3)."""
         first = line.first
-        span = self.machine.span_at(first)
+        span, has_position = self.machine.span_at(first), line.tenant in self._keys.positions
+        if span.state is PASSED and self._keys.covers(line.tenant, first):
+            self.machine.set_state(first, first + 1, AVAILABLE)
+            return True
         if span.state is not AVAILABLE or span.until:
             end = span.end if span.state.is_terminal else first + 1
             self._remove_from_line(line, end)
             self._file(line.tenant, first, end)
             return False
-        if self.gaps < (MAX_GAPS if span.first == first or len(line) <= SHORT_LINE_RUNS else LONG_LINE_GAPS):
+        is_cheap = span.first == first or len(line) <= SHORT_LINE_RUNS or has_position
+        if self.gaps < (MAX_GAPS if is_cheap else LONG_LINE_GAPS):
             return True
         if span.delivery_count or first == self.machine.first_deliverable():
             return True
@@ -315,21 +479,27 @@ class FairPartition:
             if not self._ranks[line.running]:
                 del self._ranks[line.running]
 
-    def _add_to_line(self, tenant: Tenant, first: Offset, end: Offset) -> None:
+    def _add_to_line(self, tenant: Tenant, first: Offset, end: Offset, complete_end: Offset) -> Line:
         if (line := self.lines.get(tenant)) is None:
             line = self.lines[tenant] = Line(self, tenant)
+            line.complete_end = complete_end
             self._enqueue(line)
         elif line.parked_at is not None and first < line.parked_at:
             self.requeue(line)
         self._run_count -= len(line)
         line.add(first, end)
         self._run_count += len(line)
+        return line
 
     def _remove_from_line(self, line: Line, end: Offset) -> None:
         """Remove a line's jobs before `end`."""
         self._run_count -= len(line)
+        if has_position := line.tenant in self._keys.positions:
+            self._covered.remove(line.first, end)
         line.remove(line.first, end)
         self._run_count += len(line)
         if not line:
             self._dequeue(line)
             del self.lines[line.tenant]
+        if has_position:
+            self._follow_line(line.tenant)

@@ -1,12 +1,14 @@
 """Fair queues in backups and mirrors, with their lag, and with topics in strict order."""
 
+import threading
 from tempfile import TemporaryDirectory
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup.places import BackupDirectory
 from nebula.testing import Broker
-from nebula.wire.queue_restrictions import FAIR_KEYS
+from nebula.testing.processes import eventually
+from nebula.wire.queue_restrictions import FAIR_KEYS, MAX_RUNNING_PER_KEY
 from tests.backup.test_backup import back_up, restore
 from tests.broker.mirrors.pair import Pair
 
@@ -63,6 +65,50 @@ class CopyTests(SynchronousTestCase):
         pair.new.mirror("create", "old")
         pair.new.mirror("promote", "old")
         self.assert_continues(pair.new.client, left)
+
+
+class PositionTests(CopyTests):
+    """The same with a key at its limit, whose jobs alternate with finished ones."""
+
+    def begin(self, client):
+        client.alter_group_configs("q", {MAX_RUNNING_PER_KEY: 1})
+        publish(client, "jobs", "ab" * 100 + "dd")
+        done, finished = [], threading.Event()
+
+        def handle(job):
+            if job.key != b"b":
+                finished.wait(60)
+            done.append(job.text())
+            if len(done) == 100:
+                finished.set()
+
+        client.run_jobs(handle, "jobs", group="q", concurrency=3, stop=finished)
+        left = {f"a{number}" for number in range(0, 200, 2)}.union(["d200", "d201"]).difference(done)
+        self.assertEqual(client.group_lag("q")[0][2:5], (2, 202, len(left)))
+        self.assertEqual({job.preview for job in client.list_jobs("q", limit=500).jobs}, left)
+        return left
+
+    def test_without_the_limit(self):
+        """If this failed, removing a queue's limit would repeat the jobs that have passed a key, or skip that key's."""
+        client = self.enterContext(Broker()).client()
+        left = self.begin(client)
+        client.alter_group_configs("q", {MAX_RUNNING_PER_KEY: None})
+        self.assert_continues(client, left)
+
+    def test_discards(self):
+        """If this failed, a key's jobs could be discarded only up to a limit, or other keys' would go with them."""
+        client = self.enterContext(Broker()).client()
+        left = self.begin(client)
+        self.assertEqual(client.discard_jobs("q", jobs=["jobs-0@50", "jobs-0@51"]), 1)
+        client.publish_many("jobs", [(key, f"{key}{number}") for number, key in enumerate("xd" * 2500)])
+        plan = client.plan_discard("q", key="x")
+        client.publish("jobs", "x", "later")
+        self.assertEqual((plan.jobs, plan.incomplete, client.discard_jobs("q", key="x", plan=plan)), (2500, None, 2500))
+        self.assertEqual([client.discard_jobs("q", key="d") for _ in range(2)], [2501, 0])
+        left = {job for job in left if job[0] == "a" and job != "a50"} | {"later"}
+        self.assertEqual({job.preview for job in client.list_jobs("q", limit=500).jobs}, left)
+        self.assertEqual(sorted(work(client, len(left))), sorted(left))
+        eventually("the end", lambda: client.group_lag("q")[0].lag == 0)
 
 
 class PriorityTests(SynchronousTestCase):

@@ -1,7 +1,8 @@
 """JobReader: lists the jobs of a group in one partition that this node leads, and counts their keys."""
 
 from collections import deque
-from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
+from functools import partial
 from heapq import nlargest
 from itertools import chain, takewhile
 from typing import NamedTuple
@@ -14,13 +15,14 @@ from nebula.broker.admin.queues import QueueCounter
 from nebula.broker.admin.responses.jobs import JobRow
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.turns import Pace, Turns
+from nebula.broker.queues.key_reader import tenant_of
 from nebula.broker.replicas.replica import Replica
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.schedules.service import Schedules
 from nebula.broker.schedules.steering import WaitingRetry
-from nebula.cluster.shares import RecordState
+from nebula.cluster.shares import RecordState, SharePartition
 from nebula.cluster.shares.records import ShareKey
-from nebula.cluster.shares.spans import UNBOUNDED
+from nebula.cluster.shares.spans import AVAILABLE, PASSED, UNBOUNDED
 from nebula.model import InvalidBatch, NotLeading, Offset, TopicPartition
 from nebula.records.batch import walk
 from nebula.records.columns import records_at
@@ -51,8 +53,8 @@ class JobSpan(NamedTuple):
     attempts: int | None = None
     due_ms: int | None = None
     worker: str | None = None
-    is_by_key: bool = False
-    """Whether only the records that the position of their key covers are wanted."""
+    has: Callable[[Offset, bytes | None], bool] | None = None
+    """Whether the record with an offset and a key is in that state; None if all are."""
 
 
 class FoundJob(NamedTuple):
@@ -159,10 +161,7 @@ class JobReader:
             start, end = max(start, query.jobs.ranges[0].first), query.jobs.ranges[-1].end
         spans = [JobSpan(resent.start, end)] if resent else await self._spans(query.group, part, replica)
         wanted = (span._replace(first=max(start, span.first), end=min(end, span.end)) for span in spans)
-        commit = WorkerCommit.decode(part.commit) if part.commit and resent is None else None
         async for span, offset, record in committed_records(replica, wanted, pace):
-            if record and commit and span.is_by_key and not commit.is_waiting(offset, record.key):
-                continue
             job = record and (_dead_job(record, resent) if resent else job_of_record(record, tp, span, is_retry))
             yield offset, job if job and has(job.id, job.error, job.record.key) else None
 
@@ -179,8 +178,22 @@ class JobReader:
             zero_ms = self._clock.wall_ms() - 1000 * self._clock.seconds()
             delayed = (each for each in state.spans if each.delayed)
             return [JobSpan(*each[:2], each.delivery_count, round(zero_ms + 1000 * each.until)) for each in delayed]
-        released = (each for each in state.spans if each.state is RecordState.AVAILABLE and not each.delayed)
-        return [*(JobSpan(*each[:2], each.delivery_count) for each in released), JobSpan(state.end, UNBOUNDED, 0)]
+        return waiting_spans(state, ["ready"])
+
+
+def waiting_spans(state: SharePartition, states: Sequence[str]) -> list[JobSpan]:
+    """The spans of a queue's jobs that are in these states, of "retrying" and "ready"."""
+
+    def has(is_passed: bool, offset: Offset, key: bytes | None) -> bool:
+        return state.keys.is_waiting(tenant_of(key), offset, is_passed)
+
+    return [
+        JobSpan(
+            *each[:2], each.delivery_count, has=partial(has, each.state is PASSED) if state.keys.is_in_use else None
+        )
+        for each in (*state.spans, state.span_at(state.end))
+        if each.state in (AVAILABLE, PASSED) and ("retrying" if each.delayed else "ready") in states
+    ]
 
 
 def _committed_spans(commit: tuple[Offset, str], is_retrying: bool) -> Iterator[JobSpan]:
@@ -192,7 +205,7 @@ def _committed_spans(commit: tuple[Offset, str], is_retrying: bool) -> Iterator[
     first, waiting = commit[0], {each.offset for each in found.retries}
     for offset in [*sorted(waiting.union(found.listed)), UNBOUNDED]:
         if found.keys:
-            yield JobSpan(first, min(offset, found.end), is_by_key=True)
+            yield JobSpan(first, min(offset, found.end), has=found.is_waiting)
         yield JobSpan(max(first, found.end), offset)
         if offset not in waiting and offset < UNBOUNDED:
             yield JobSpan(offset, offset + 1)
@@ -232,7 +245,8 @@ async def committed_records(
                     for record in records_at(memoryview(chunk)[at : at + header.size], header, offsets):
                         while left[0].end <= record.offset:
                             left.popleft()
-                        yield left[0], record.offset, record
+                        if left[0].has is None or left[0].has(record.offset, record.key):
+                            yield left[0], record.offset, record
                         if pace.spend(RECORD_COST):
                             await pace.rest()
                 except InvalidBatch as error:

@@ -23,9 +23,11 @@ from nebula.cluster.groups import GroupError
 from nebula.cluster.groups.consumer import TopicIdPartition
 from nebula.cluster.groups.share import NewState, ShareGroup
 from nebula.cluster.shares.partition import ShareRefused
+from nebula.cluster.shares.positions import without_positions
 from nebula.cluster.shares.records import TOPIC, UNKNOWN, ShareKey, ShareState, pack_spans, spans_before, unpack_spans
 from nebula.cluster.shares.spans import OffsetRange, StoredSpan
 from nebula.cluster.topics import Topic
+from nebula.levels import ELEVENTH
 from nebula.model import DecodeError, NebulaError, Offset, TopicPartition
 from nebula.records.group_resets import MAX_OFFSET, jobs_to_deliver
 from nebula.records.job_selection import JobRange
@@ -243,7 +245,8 @@ class ShareOffsetApi:
                 tp = TopicPartition(topic.name, row["partition_index"])
                 [log] = await self._logs(topic, [tp.partition])
                 try:
-                    found[tp] = spans_before(unpack_spans(row["spans"]), log.end)
+                    spans = spans_before(unpack_spans(row["spans"]), log.end)
+                    found[tp] = spans if self.cluster.finalized(ELEVENTH) else without_positions(spans)
                 except DecodeError:
                     codes[tp] = errors.INVALID_REQUEST
                 if log.end == UNKNOWN:

@@ -267,7 +267,7 @@ class JobCalls:
             return JobPlan(total, offsets, OUT_OF_TIME if ranges else None)
         scattered = (
             f"Those from {JobId(*tp, ranges[0][0])} on are left out, because too many other jobs lie between them. "
-            "Repeat this when the workers have finished some of those."
+            "Repeat this when the workers have finished some of those, or set nebula.fair.keys=true and select a key."
         )
         return JobPlan(total, offsets, scattered)
 
