@@ -70,8 +70,9 @@ class QueueCounter:
         delayed = [span for span in state.spans if span.delayed]
         released = sum(span.size for span in state.spans if span.state is RecordState.AVAILABLE and not span.delayed)
         unread = max(0, replica.high_watermark - max(state.end, replica.log_start))
+        ready = released + unread + state.keys.count_waiting(state.spans)
         due_s = min((round(max(0.0, span.until - self._clock.seconds()), 1) for span in delayed), default=None)
-        return JobCounts(partition, released + unread, state.acquired_count, sum(span.size for span in delayed), due_s)
+        return JobCounts(partition, ready, state.acquired_count, sum(span.size for span in delayed), due_s)
 
 
 async def queue_report(
