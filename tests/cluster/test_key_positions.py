@@ -35,7 +35,9 @@ def work_beside(queue, limited):
         queue.turns.plan_starts(1, len(limited))
         queue.turns.tickets = dict.fromkeys(queue.lines.lines.keys() - set(map(ord, limited)), 1)
         if not queue.work(1):
-            return largest
+            queue.lines.tick()
+            if not queue.work(1):
+                return largest
         largest = max(largest, len(queue.machine.stored_spans()))
 
 
@@ -62,6 +64,13 @@ class FloodTests(SynchronousTestCase):
             taken = [at for at in iter(queue.take, None) if not queue.finish(at)]
             self.assertEqual(sorted(taken, key=log.__getitem__), sorted(sorted(waiting), key=log.__getitem__))
             self.assertEqual((queue.machine.start, queue.machine.stored_spans()), (len(log), []))
+
+    def test_short_lines_beside_a_key_at_its_limit(self):
+        """If this failed, reaching the bound on gaps would make all keys wait for the one that is at its limit."""
+        others = random.Random(1).sample([chr(1000 + at) for at in range(150)] * 3, 450)
+        queue = Queue("".join(f"a{each}" for each in others), may_position=True)
+        self.assertGreater(work_beside(queue, "a"), 50)
+        self.assertEqual(unfinished(queue.log, 0, queue.machine.stored_spans()), set(range(0, 900, 2)))
 
     def test_a_stalled_state_of_0_8_0(self):
         """If this failed, a queue that one key has stopped would stay so after an upgrade."""

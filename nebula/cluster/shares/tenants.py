@@ -407,7 +407,8 @@ class FairPartition:
         if self.free_locks <= 0 or (self.unknown and turns.limit is not None):
             return None
         if self._parked:
-            self._unpark(self.machine.first_deliverable())
+            for first in self._first_in_order():
+                self._unpark(first)
         for _ in range(MAX_CHECKS):
             line = next((each for each in self.front() if turns.limit is None or each.tenant in turns.tickets), None)
             if line is None or self._check(line):
@@ -430,11 +431,16 @@ class FairPartition:
         is_cheap = span.first == first or len(line) <= SHORT_LINE_RUNS or has_position
         if self.gaps < (MAX_GAPS if is_cheap else LONG_LINE_GAPS):
             return True
-        if span.delivery_count or first == self.machine.first_deliverable():
+        if span.delivery_count or first in self._first_in_order():
             return True
         self._dequeue(line)
         line.parked_at, self._parked[first] = first, line
         return False
+
+    def _first_in_order(self) -> tuple[Offset, Offset]:
+        """The jobs that leave no lasting gap: the first one, and the first that no position covers."""
+        first = self.machine.first_deliverable()
+        return first, self._covered.run_end(first)
 
     def acquire(self, line: Line, member: str, now: float, settings: ShareSettings) -> list[Acquired]:
         """Acquire the first job of `next_line`. There is none if it had used all its deliveries."""
