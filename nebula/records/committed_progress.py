@@ -25,8 +25,17 @@ from hashlib import blake2b
 from itertools import pairwise
 from typing import NamedTuple
 
+from nebula.errors.words import format_count
 from nebula.model import InvalidBatch, Offset
-from nebula.records.committed_retries import RETRIES_PREFIX, CommittedRetry, decode_retries, encode_retries
+from nebula.records.committed_retries import (
+    NO_CAUSE,
+    RETRIES_PREFIX,
+    CommittedRetry,
+    WaitCause,
+    decode_cause,
+    decode_retries,
+    encode_retries,
+)
 from nebula.records.record import encode_varint, read_varint
 
 MAX_METADATA_BYTES = 4096
@@ -70,15 +79,15 @@ class WorkerCommit(NamedTuple):
         listed, end = unfinished_of(others)
         return cls(sorted(listed), max(others[0], end), keys, decode_retries(*committed))
 
-    def encode(self) -> tuple[Offset, str]:
+    def encode(self, cause: WaitCause = NO_CAUSE) -> tuple[Offset, str]:
         """The offset and the metadata to commit. Whatever does not fit counts as unfinished."""
         start, others = self.start, metadata_of(self.listed, self.end) if self.listed else ""
         keys = {digest: each for digest, each in self.keys.items() if each.offset < (self.end if others else start)}
         offset = min([start, *(each.offset for each in keys.values())])
         metadata = _encode_keys(keys, offset, start) + others
         if len(metadata) > MAX_METADATA_BYTES:
-            return self._replace(listed=(), end=start if others else offset).encode()
-        return offset, metadata + encode_retries(offset, self.retries, MAX_METADATA_BYTES - len(metadata))
+            return self._replace(listed=(), end=start if others else offset).encode(cause)
+        return offset, metadata + encode_retries(offset, self.retries, MAX_METADATA_BYTES - len(metadata), cause)
 
     @property
     def start(self) -> Offset:
@@ -190,6 +199,20 @@ def unfinished_of(committed: tuple[Offset, str]) -> tuple[set[int], int]:
 def count_within(ranges: Iterable[range], first: Offset, end: Offset) -> int:
     """The number of offsets in disjoint ranges that are at least `first` and below `end`."""
     return sum(max(0, min(each.stop, end) - max(each.start, first)) for each in ranges)
+
+
+def describe_waiting(committed: tuple[Offset, str]) -> str:
+    """Tell operators which keys of a partition wait, and why; empty if the commit does not say."""
+    keys, cause, parts = WorkerCommit.decode(committed).keys, decode_cause(committed[1]), []
+    if keys:
+        records = format_count(sum(each.records for each in keys.values()), "record")
+        parts.append(f"{format_count(len(keys), 'key')} with {records} {'waits' if len(keys) == 1 else 'wait'}")
+    if cause.error:
+        parts.append(f"the first failed record raises {cause.error}")
+    if cause.is_stopped:
+        bound = f"its {MAX_WAITING_KEYS} positions for keys and " * (len(keys) >= MAX_WAITING_KEYS)
+        parts.append(f"the worker has filled {bound}its buffer or its commit, and reads no further")
+    return "; ".join(parts)
 
 
 def progress_of(committed: tuple[Offset, str], start: Offset, end: Offset, now_ms: int) -> CommittedProgress:

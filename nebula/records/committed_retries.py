@@ -4,6 +4,9 @@ A failed record waits in its worker. The metadata of the partition's commit desc
 with ``;nebula.retries:OFFSET:COUNT:BASE64``. That is valid only with the committed offset OFFSET. COUNT records have
 failed or were postponed, and are unfinished. BASE64 describes as many of the first ones as fit: it has a varint for
 each field of `CommittedRetry`, which is the difference from the same field of the previous record.
+
+Before that, ``;nebula.retries:why:STOPPED:ERROR`` tells operators why the records wait. STOPPED is 1 if the worker can
+read no further. ERROR is only the type of the first record's error, because its text can have record data.
 """
 
 import re
@@ -16,6 +19,20 @@ from nebula.records.record import encode_varint, read_varint
 
 RETRIES_PREFIX = ";nebula.retries:"
 _RETRIES = re.compile(re.escape(RETRIES_PREFIX) + r"([0-9]{1,19}):([0-9]{1,9}):(.*)")
+_CAUSE = re.compile(re.escape(RETRIES_PREFIX) + r"why:([01]):([\w.]*);")
+_ERROR_TYPE = re.compile(r"(?a)[\w.]{0,60}")
+
+
+class WaitCause(NamedTuple):
+    """The reason why a partition's records wait."""
+
+    error: str = ""
+    """The error of the first failed record, of which only the type is committed."""
+    is_stopped: bool = False
+    """Whether the waiting records have reached a bound, so that the worker reads no further."""
+
+
+NO_CAUSE = WaitCause()
 
 
 class CommittedRetry(NamedTuple):
@@ -29,9 +46,13 @@ class CommittedRetry(NamedTuple):
     due_ms: int = 0
 
 
-def encode_retries(committed: Offset, retries: Sequence[CommittedRetry], max_length: int) -> str:
+def encode_retries(
+    committed: Offset, retries: Sequence[CommittedRetry], max_length: int, cause: WaitCause = NO_CAUSE
+) -> str:
     """Encode the suffix of a commit's metadata. It is empty without retries, or if not even their count fits."""
     head, data, previous = f"{RETRIES_PREFIX}{committed}:{len(retries)}:", b"", CommittedRetry()
+    if cause != NO_CAUSE and (error := _ERROR_TYPE.match(cause.error)):
+        head = f"{RETRIES_PREFIX}why:{cause.is_stopped:d}:{error[0]}{head}"
     if not retries or len(head) > max_length:
         return ""
     for retry in retries:
@@ -55,6 +76,11 @@ def decode_retries(committed: Offset, metadata: str) -> list[CommittedRetry]:
     except ValueError, InvalidBatch:
         return []
     return retries
+
+
+def decode_cause(metadata: str) -> WaitCause:
+    found = _CAUSE.search(metadata)
+    return WaitCause(found[2], found[1] == "1") if found else NO_CAUSE
 
 
 def count_retries(committed: Offset, metadata: str) -> int:

@@ -9,7 +9,7 @@ ORDERS_PATH = "jobs/orders/"
 """The report with which a worker fetches its orders, and returns the results of earlier ones."""
 
 
-class WorkerOrder(NamedTuple):
+class JobOrder(NamedTuple):
     """An order for the worker that reads a partition."""
 
     verb: Literal["retry", "discard"]
@@ -23,7 +23,7 @@ class WorkerOrder(NamedTuple):
     states: list[WaitingState]
 
     @classmethod
-    def from_json(cls, fields: list[Any]) -> WorkerOrder:
+    def from_json(cls, fields: list[Any]) -> JobOrder:
         order = cls(*fields)
         ranges, error, key = order.jobs
         return order._replace(jobs=JobSelection(ranges and [JobRange(*each) for each in ranges], error, key))

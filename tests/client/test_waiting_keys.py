@@ -11,7 +11,7 @@ from nebula.client.core.jobs.policy import FailedAttempt, NoRetry, RetryRules, d
 from nebula.client.core.jobs.source import SourceOptions
 from nebula.client.core.membership.commits import CommittedOffset
 from nebula.model import TopicPartition
-from nebula.records.committed_progress import MAX_WAITING_KEYS, WorkerCommit, metadata_of
+from nebula.records.committed_progress import MAX_WAITING_KEYS, describe_waiting, metadata_of
 from nebula.records.record import build_batch
 from tests.client.coordinator import Coordinator
 from tests.client.test_group import BEAT
@@ -80,6 +80,9 @@ class WaitingKeyCase(SynchronousTestCase):
         self.world.call(source.ended())
         self.assertIsNone(source.error)
 
+    def report(self):
+        return describe_waiting((self.server.offsets["g", "stars", 0], self.server.offset_metadata["g", "stars", 0]))
+
     def in_memory(self, source):
         return sum(len(source.backlog.with_blocked(job)) for job in source.backlog.paused() + source.backlog.taken())
 
@@ -100,6 +103,9 @@ class WaitingKeyTests(WaitingKeyCase):
             self.world.run(5.0)
             self.assertEqual((len(self.finished), self.server.offsets), (finished, {("g", "stars", 0): 0}))
             self.assertLessEqual(self.in_memory(source), 20)
+            self.assertEqual(
+                self.report(), f"1 key with {finished} records waits; the first failed record raises KeyError"
+            )
             self.stop(source)
             self.publish([b"bad", b"good"] * 10)
         self.failing.clear()
@@ -147,9 +153,8 @@ class WaitingKeyTests(WaitingKeyCase):
         self.begin([b"%d" % (index % 300) for index in range(3000)])
         self.failing.update(self.keys)
         source = self.worker(buffer=400)
-        self.world.run(8.0)
-        (progress,) = source._progress.values()
-        self.assertEqual(len(WorkerCommit.decode(progress.committed).keys), MAX_WAITING_KEYS)
+        self.world.run(10.0)
+        self.assertIn("has filled its 200 positions for keys and its buffer", self.report())
         self.assertLessEqual(self.in_memory(source), 400 + MAX_WAITING_KEYS * 100)
         self.stop(source)
         self.failing.clear()

@@ -3,6 +3,7 @@
 from collections import deque
 from collections.abc import Collection
 from functools import partial
+from math import inf
 from typing import Protocol
 
 from nebula.broker.process.turns import Turns
@@ -118,6 +119,13 @@ class FairQueue:
         found.lines.tick()
         self.note_changed(led)
         self._reader.request(found)
+        is_bound = found.is_full or found.lines.is_out_of_gaps
+        found.bound_since = min(found.bound_since, self._node_turns.clock.seconds()) if is_bound else inf
+
+    def lasting_limits(self, before: float) -> list[str]:
+        """Describe the bounds that have kept keys from their turns since before a time."""
+        found = [self.reached_limit(led) for led, each in list(self._partitions.items()) if each.bound_since < before]
+        return list(filter(None, found))
 
     def tick(self, now: float) -> None:
         """Stop counting the jobs that other leaders count by now. Call this every `REPORT_INTERVAL_S`."""

@@ -5,6 +5,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from hashlib import blake2b
 from itertools import islice
+from math import inf
 from typing import Protocol
 
 from nebula.broker.process.clock import Clock
@@ -50,6 +51,8 @@ class KeyedPartition:
     """The error of the latest read."""
     is_full: bool = False
     """Whether the latest read has stopped for lack of memory."""
+    bound_since: float = inf
+    """The time since which each tick has found a bound that keeps keys from their turns."""
 
     @property
     def has_unread(self) -> bool:

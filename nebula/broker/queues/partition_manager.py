@@ -39,6 +39,8 @@ MAX_IDLE_COUNTS = 10_000
 """The pairs of an idle group and a topic whose counts of jobs given up are kept."""
 MAX_REPORTED_LIMITS = 10
 """The partitions of one group for which a reached limit is described."""
+LASTING_LIMIT_S = 60.0
+"""Seconds after which a reached bound of a fair queue is a health problem."""
 UNWRITABLE_AFTER_S = 15.0
 """Seconds for which all writes of a state must have failed before that is reported. An election takes less."""
 UNWRITABLE_REPORTED_S = 60.0
@@ -349,6 +351,12 @@ class LedSharePartitions:
         """Describe the limits that hold back a group's jobs."""
         found = (led.reached_limit() for led in self._partitions_of(group) if led.alive)
         return list(islice(filter(None, found), MAX_REPORTED_LIMITS))
+
+    def lasting_limits(self) -> list[tuple[str, str]]:
+        """Each group in which a bound has kept keys from their turns for long, with a description of the first."""
+        before = self._clock.seconds() - LASTING_LIMIT_S
+        found = {group: queue.fair.lasting_limits(before) for group, queue in self._queues.items() if queue.fair}
+        return [(group, texts[0]) for group, texts in found.items() if texts]
 
     def blocked_dead_letters(self) -> list[LedSharePartition]:
         """The partitions whose next dead letter cannot be written."""

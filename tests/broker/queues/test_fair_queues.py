@@ -1,8 +1,9 @@
 """Queues whose keys take turns, on one node, as any client of Kafka's protocol meets them."""
 
-from nebula.broker.queues import key_reader
+from nebula.broker.queues import key_reader, partition_manager
 from nebula.cluster.commands import EditConfigs
-from nebula.cluster.shares import tenants
+from nebula.cluster.shares import RecordState, tenants
+from nebula.levels import ELEVENTH
 from nebula.model import TopicPartition
 from nebula.records.batch import HEADER_SIZE, walk
 from nebula.records.compression import ZSTD
@@ -200,11 +201,40 @@ class BoundTests(FairQueueCase):
         self.assertIn("delivered in order: other jobs have already passed 2 ranges", self.explanation())
         self.assertEqual(len(self.take(9) + self.take(9)), 8)
 
+    def test_a_lasting_bound_is_a_health_problem(self):
+        """If this failed, a queue could stand still at a bound while `doctor` finds nothing."""
+        self.patch(tenants, "MAX_GAPS", 2)
+        self.patch(partition_manager, "LASTING_LIMIT_S", 2.0)
+        self.send("aaabaaacaaad")
+        self.assertEqual((self.take(4), self.node.shares.lasting_limits()), ("aabc", []))
+        self.wait(3)
+        self.assertEqual(self.node.shares.lasting_limits(), [("g", self.explanation())])
+
 
 class LimitTests(FairQueueCase):
     def setUp(self):
         super().setUp()
         self.config(FAIR_KEYS, "false")
+
+    def test_positions_wait_for_their_level(self):
+        """If this failed, a node of 0.8.0 could not read the state after a rollback, or an upgrade free no key."""
+        self.patch(tenants, "CACHED_RUNS", 64)
+        self.config(MAX_RUNNING_PER_KEY, "1")
+        self.send("ab" * 100)
+        cluster, finalized = self.node.shares._cluster, self.node.shares._cluster.finalized
+        self.patch(cluster, "finalized", lambda level: level < ELEVENTH)
+        self.assertEqual(self.take(2, max_wait_ms=5000), "ab")
+        for offset in range(1, 199, 2):
+            if offset == 41:
+                self.assertEqual({span.state for span in self.stored_spans()}, {RecordState.ACKNOWLEDGED})
+                self.patch(cluster, "finalized", finalized)
+                self.wait(1)
+            self.assertEqual(self.take(1, (offset, offset, ACCEPT), max_wait_ms=10_000), "b")
+        self.assertLessEqual(len(self.stored_spans()), 5)
+
+    def stored_spans(self):
+        states = [state for shard in self.node.shares.states.shards() for state in shard.states.values()]
+        return [span for state in states for span in state.spans]
 
     def test_a_key_at_its_limit_holds_back_no_other(self):
         """If this failed, a key would exceed its limit with several partitions or members, or a slot stay empty."""

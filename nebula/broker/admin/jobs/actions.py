@@ -34,7 +34,7 @@ from nebula.records.committed_progress import WorkerCommit
 from nebula.records.group_resets import MAX_OFFSET
 from nebula.records.job_selection import ALL_JOBS, JobSelection, WaitingState
 from nebula.records.retries import retry_topic
-from nebula.records.worker_orders import WorkerOrder, WorkerResult
+from nebula.records.worker_orders import JobOrder, WorkerResult
 
 JobVerb = Literal["retry", "discard", "resend"]
 AUDIT_NAMES: dict[JobVerb, str] = {"retry": "RetryJobs", "discard": "DiscardJobs", "resend": "ResendJobs"}
@@ -247,7 +247,7 @@ class JobActions:
         if not self._cluster.finalized(ELEVENTH):
             remedy = "Run `nebula upgrade`. To skip a job before that, stop them first."
             raise BadRequest(f"The running workers of {name} take orders only after the upgrade.", remedy, 409)
-        order = WorkerOrder(verb, execute, *tp, ranges, request.jobs, request.states)
+        order = JobOrder(verb, execute, *tp, ranges, request.jobs, request.states)
         result = await self._cluster.ask_leader(await self._calls.coordinator(name), post_worker_order, name, order)
         if result is None:
             raise BadRequest(
@@ -259,7 +259,7 @@ class JobActions:
 
     async def exchange_orders(
         self, caller: Caller, group: str, partitions: list[tuple[str, int]], results: list[tuple[int, WorkerResult]]
-    ) -> list[tuple[int, WorkerOrder]]:
+    ) -> list[tuple[int, JobOrder]]:
         """Take a worker's results, and give it the orders for its partitions."""
         self._check(caller, Operation.READ, Resource.GROUP, group)
         for topic in {topic for topic, _index in partitions}:

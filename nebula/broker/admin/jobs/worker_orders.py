@@ -13,7 +13,7 @@ from twisted.internet.defer import Deferred, TimeoutError
 from nebula.broker.admin.jobs.calls import exchange_worker_orders, post_worker_order
 from nebula.broker.calls.declaration import Handlers
 from nebula.broker.process.clock import Clock, with_timeout
-from nebula.records.worker_orders import WorkerOrder, WorkerResult
+from nebula.records.worker_orders import JobOrder, WorkerResult
 
 ORDER_S = 5.0
 """Seconds for which an order waits for its result."""
@@ -26,13 +26,13 @@ class WorkerOrders:
         self._clock = clock
         self._number = 0
         """The latest order's number. It follows the clock, since results for an earlier coordinator may come here."""
-        self._posted: dict[tuple[str, int], WorkerOrder] = {}
+        self._posted: dict[tuple[str, int], JobOrder] = {}
         """The orders that no worker has taken, by group and number."""
         self._results: dict[tuple[str, int], Deferred[WorkerResult]] = {}
         post_worker_order.serve(calls, self.post)
         exchange_worker_orders.serve(calls, self.exchange)
 
-    async def post(self, group: str, order: WorkerOrder) -> WorkerResult | None:
+    async def post(self, group: str, order: JobOrder) -> WorkerResult | None:
         self._number = max(self._number + 1, round(self._clock.seconds() * 1e6))
         key = group, self._number
         self._posted[key], self._results[key] = order, Deferred()
@@ -46,7 +46,7 @@ class WorkerOrders:
 
     def exchange(
         self, group: str, partitions: Sequence[tuple[str, int]], results: Sequence[tuple[int, WorkerResult]]
-    ) -> list[tuple[int, WorkerOrder]]:
+    ) -> list[tuple[int, JobOrder]]:
         for number, result in results:
             if (waiting := self._results.pop((group, number), None)) is not None:
                 waiting.callback(result)

@@ -30,7 +30,7 @@ from nebula.model import Offset, TopicPartition
 from nebula.records.group_resets import skip_records
 from nebula.records.job_selection import ALL_JOBS, JobId, JobSelection, WaitingState, matches_error
 from nebula.records.schedules import DUE_MS
-from nebula.records.worker_orders import ORDERS_PATH, WorkerOrder, WorkerResult
+from nebula.records.worker_orders import ORDERS_PATH, JobOrder, WorkerResult
 
 MAX_PAGE_JOBS = 500
 POLL_S = 0.2
@@ -273,10 +273,10 @@ class JobCalls:
 
     async def exchange_orders(
         self, partitions: Sequence[TopicPartition], results: Sequence[tuple[int, WorkerResult]]
-    ) -> list[tuple[int, WorkerOrder]]:
+    ) -> list[tuple[int, JobOrder]]:
         """Return a worker's results, and fetch the orders for these partitions."""
         orders = await self._query(ORDERS_PATH + json.dumps([self._group, partitions, results]))
-        return [(number, WorkerOrder.from_json(fields)) for number, fields in orders]
+        return [(number, JobOrder.from_json(fields)) for number, fields in orders]
 
     async def _wait(self, problem: str | None, deadline: float) -> None:
         if problem is not None and self._cluster.loop.now >= deadline:

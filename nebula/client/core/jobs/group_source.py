@@ -20,12 +20,12 @@ from nebula.client.core.loop import LoopTimer, Task
 from nebula.client.core.membership.commits import CommittedOffset
 from nebula.client.core.membership.group import GroupConsumer
 from nebula.client.core.records.building import Message
-from nebula.errors.client import ClientError
+from nebula.errors.client import CancelledByCaller, ClientError
 from nebula.model import TopicPartition
 from nebula.records.committed_progress import WorkerCommit
 from nebula.records.committed_retries import CommittedRetry
 from nebula.records.job_selection import key_name
-from nebula.records.worker_orders import WorkerOrder, WorkerResult
+from nebula.records.worker_orders import JobOrder, WorkerResult
 
 BUFFER_BYTES = 64 << 20
 """The maximum size of the keys and values in a backlog. Each partition may exceed its share by one record."""
@@ -59,8 +59,8 @@ class GroupSource(BufferedSource[HandledOffsets]):
         self._next_hold_check = 0.0
         self._delays: dict[Hashable, KeyDelay] = {}
         """For each ordering key, the delay by its latest dead letter. Handlers add and read these."""
-        self._pauses: dict[GroupJob, tuple[LoopTimer, str]] = {}
-        """For each paused job, the timer that ends its pause, and its last error in this worker."""
+        self._pauses: dict[GroupJob, LoopTimer] = {}
+        """For each paused job, the timer that ends its pause."""
         self._orders: Task[None] | None = None
         consumer.worker = self
 
@@ -157,18 +157,19 @@ class GroupSource(BufferedSource[HandledOffsets]):
         pause = (retry.due_ms - self._cluster.environment.wall_ms()) / 1000
         if retry.attempts > 0 or retry.elapsed_ms > 0:
             job.set_history(AttemptHistory(retry.attempts, self._loop.now + pause - retry.elapsed_ms / 1000))
-        self._pauses[job] = self._resume_after(job, max(0.0, pause)), ""
+        self._pauses[job] = self._resume_after(job, max(0.0, pause))
 
     def _reschedule(self, job: GroupJob, attempt: NextAttempt) -> None:
         if choose_wait(attempt, None) is WaitingPlace.COMMIT:
             offset, due_ms = job.record.offset, self._cluster.environment.wall_ms() + round(attempt.pause * 1000)
             elapsed_ms = math.ceil(attempt.elapsed * 1000)
             job.partition.retries[offset] = CommittedRetry(offset, attempt.history.attempts, elapsed_ms, due_ms)
+            job.partition.errors[offset] = attempt.error
         self.backlog.pause(job)
-        self._pauses[job] = self._resume_after(job, attempt.pause), attempt.error
+        self._pauses[job] = self._resume_after(job, attempt.pause)
 
     def _resume(self, job: GroupJob) -> None:
-        self._pauses.pop(job)[0].cancel()
+        self._pauses.pop(job).cancel()
         super()._resume(job)
 
     def close(self) -> None:
@@ -186,7 +187,7 @@ class GroupSource(BufferedSource[HandledOffsets]):
         await follow_orders(self._cluster, self.group, partitions, self._carry_out)
         self._orders = None
 
-    async def _carry_out(self, order: WorkerOrder) -> WorkerResult | None:
+    async def _carry_out(self, order: JobOrder) -> WorkerResult | None:
         """Retry, discard or count jobs. None: the partition is no longer this worker's, or the commit has failed."""
         self.collect()
         progress = self._progress.get(TopicPartition(order.topic, order.partition))
@@ -197,7 +198,7 @@ class GroupSource(BufferedSource[HandledOffsets]):
             for job in self.backlog.paused()
             if job.partition is progress
             and "retrying" in order.states
-            and order.selects(job.record.offset, self._pauses[job][1], job.record.key)
+            and order.selects(job.record.offset, progress.errors.get(job.record.offset, ""), job.record.key)
         ]
         result = WorkerResult(len(failed), sorted((job.record.offset, job.record.offset + 1) for job in failed))
         if order.verb == "retry":
@@ -212,11 +213,13 @@ class GroupSource(BufferedSource[HandledOffsets]):
             self.pump_soon()
             try:
                 await self.consumer.commit(self._loop.now + self._cluster.settings.request_timeout)
+            except CancelledByCaller:
+                raise
             except ClientError:
                 return None
         return result
 
-    def _discard_key(self, progress: HandledOffsets, order: WorkerOrder, failed: list[GroupJob]) -> WorkerResult:
+    def _discard_key(self, progress: HandledOffsets, order: JobOrder, failed: list[GroupJob]) -> WorkerResult:
         """Discard or count the records before the frontier of a key that has failed or has a position."""
         jobs = [job for job in self.backlog.jobs() if job.partition is progress]
         jobs = [job for job in jobs if key_name(job.record.key) == order.jobs.key]
@@ -268,7 +271,8 @@ class GroupSource(BufferedSource[HandledOffsets]):
     def uncommitted(self) -> dict[TopicPartition, CommittedOffset]:
         self.collect()
         self.follow_positions()
-        found = ((tp, each, each.to_commit()) for tp, each in self._progress.items() if not each.position.past_end)
+        now = self._loop.now
+        found = ((tp, each, each.to_commit(now)) for tp, each in self._progress.items() if not each.position.past_end)
         return {tp: commit for tp, each, commit in found if commit is not None and commit != each.committed}
 
     def note_committed(self, commits: Mapping[TopicPartition, CommittedOffset]) -> None:

@@ -4,9 +4,9 @@ from collections.abc import Awaitable, Callable
 
 from nebula.client.core.administration.jobs import JobCalls
 from nebula.client.core.connections.cluster import Cluster
-from nebula.errors.client import ClientError
+from nebula.errors.client import CancelledByCaller, ClientError
 from nebula.model import TopicPartition
-from nebula.records.worker_orders import WorkerOrder, WorkerResult
+from nebula.records.worker_orders import JobOrder, WorkerResult
 
 POLL_S, BUSY_POLL_S, BUSY_S = 1.0, 0.1, 3.0
 """Seconds between two requests: usually, and for `BUSY_S` after an order, because a command sends one after another."""
@@ -18,7 +18,7 @@ async def follow_orders(
     cluster: Cluster,
     group: str,
     partitions: Callable[[], list[TopicPartition]],
-    carry_out: Callable[[WorkerOrder], Awaitable[WorkerResult | None]],
+    carry_out: Callable[[JobOrder], Awaitable[WorkerResult | None]],
 ) -> None:
     """Ask for orders for as long as there are `partitions` with failed records or waiting keys."""
     loop, calls = cluster.loop, JobCalls(cluster, group, POLL_S)
@@ -31,6 +31,8 @@ async def follow_orders(
                 busy_until = loop.now + BUSY_S
                 if (result := await carry_out(order)) is not None:
                     results.append((number, result))
+        except CancelledByCaller:
+            raise
         except ClientError as error:  # the command reports that no worker has responded
             await loop.sleep(0 if error.retriable else REFUSED_S)
         if not results:

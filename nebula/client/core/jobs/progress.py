@@ -37,6 +37,7 @@ from nebula.client.core.membership.commits import CommittedOffset
 from nebula.client.core.records.building import Message
 from nebula.model import Offset
 from nebula.records.committed_progress import MAX_WAITING_KEYS, KeyPosition, WorkerCommit, key_digest
+from nebula.records.committed_retries import WaitCause, decode_cause
 
 MAX_BITS = 20_000
 """The offsets that the form `bits` can describe."""
@@ -44,6 +45,8 @@ MAX_GAPS = 700
 """The unfinished records that the form `gaps` can list, at four bytes each."""
 GAPS_PER_KEY = 3
 """The listed records that take as much space in a commit as a key's position."""
+STOPPED_S = 5.0
+"""Seconds without room for the next record after which a commit says so."""
 MIN_KEY_RECORDS = 100
 """The least share of a waiting key in the buffer. Each refill can cost a fetch."""
 
@@ -114,6 +117,12 @@ class HandledOffsets:
         """For the keys of the inherited list, their last finished record, such as one that an operator has skipped."""
         self.retries = {each.offset: each for each in inherited.retries}
         """The next attempts of failed records, by offset. Those of finished records are dropped at the next commit."""
+        self.errors = {
+            each.offset: decode_cause(committed.metadata).error for each in inherited.retries[:1] if committed
+        }
+        """The last errors of these records, as far as they are known."""
+        self._stopped_at = -1, 0.0
+        """The frontier at the previous commit, and the time since which records have waited there."""
 
     @property
     def frontier(self) -> Offset:
@@ -326,7 +335,7 @@ class HandledOffsets:
         frontier = self.frontier
         return [*self.unfinished, *sorted(each for each in self._inherited if each >= frontier)]
 
-    def to_commit(self) -> CommittedOffset | None:
+    def to_commit(self, now: float = 0.0) -> CommittedOffset | None:
         """The commit that describes this progress; None while the start is unknown."""
         if (frontier := self.frontier) < 0:
             return None
@@ -337,7 +346,12 @@ class HandledOffsets:
         self.retries = {
             at: each for at, each in self.retries.items() if at in self.unfinished or at in held or at >= frontier
         }
-        return CommittedOffset(*WorkerCommit(listed, end, keys, sorted(self.retries.values())).encode())
+        self.errors = {at: each for at, each in self.errors.items() if at in self.retries}
+        if not self.fetched or frontier != self._stopped_at[0]:
+            self._stopped_at = frontier, now
+        is_stopped = now - self._stopped_at[1] >= STOPPED_S
+        cause = WaitCause(self.errors.get(min(self.retries, default=-1), ""), is_stopped)
+        return CommittedOffset(*WorkerCommit(listed, end, keys, sorted(self.retries.values())).encode(cause))
 
 
 def _listable(waiting_keys: int) -> tuple[int, int]:
