@@ -273,6 +273,7 @@ class AlertTests(SynchronousTestCase):
             kinds.remove("lost_jobs")  # retention deletes no job
             kinds.remove("oauth")  # the cluster has no identity provider
             kinds.remove("lag")  # it takes 250,000 offsets
+            kinds.remove("queue_bound")  # it takes a minute at 10,000 ranges
             kinds.remove("backlog")  # it takes a quarter of an hour
             for kind in kinds:
                 eventually(f"a trouble: {kind}", lambda kind=kind: kind in [each["kind"] for each in self.troubles()])
@@ -288,6 +289,7 @@ class AlertTests(SynchronousTestCase):
             filling['nebula_trouble{job="nebula",instance="n1",kind="oauth",about="n1"}'] = f"1+0x{MINUTES}"
             filling['nebula_trouble{job="nebula",instance="n1",kind="lag",about="n1"}'] = f"1+0x{MINUTES}"
             filling['nebula_trouble{job="nebula",instance="n1",kind="backlog",about="n1"}'] = f"1+0x{MINUTES}"
+            filling['nebula_trouble{job="nebula",instance="n1",kind="queue_bound",about="jobs"}'] = f"1+0x{MINUTES}"
             for name in ("dead_letters", "waiting_retries"):
                 filling[f'nebula_group_{name}{{job="nebula",instance="n1",group="failing"}}'] = f"101+0x{MINUTES}"
             # The stall of n3 can move the coordinator, and a new one knows the groups' lag only after its
@@ -298,7 +300,7 @@ class AlertTests(SynchronousTestCase):
                 "NebulaDeadLettersBlocked", "NebulaObjectStoreFails", "NebulaTierProblem", "NebulaTierDiskFillsUp",
                 "NebulaMirrorProblem", "NebulaPeerRejected", "NebulaSchedulesLate", "NebulaBackupOld",
                 "NebulaShareStateUnwritable", "NebulaJobsLost", "NebulaDeadLetters", "NebulaManyRetries",
-                "NebulaGroupLagUnknown", "NebulaBacklogGrows", "NebulaOAuthKeysUnavailable",
+                "NebulaGroupLagUnknown", "NebulaBacklogGrows", "NebulaOAuthKeysUnavailable", "NebulaQueueBoundReached",
             ])  # fmt: skip
             code, said = eventually("doctor names the group", lambda: self.doctor_with("The group billing"))
         self.assertEqual(code, 10, said)

@@ -46,7 +46,7 @@ from nebula.cluster.shares.records import UNKNOWN, ShareKey, ShareState
 from nebula.errors.words import format_count
 from nebula.model import Buffer, GroupID, InvalidBatch, NebulaError, NodeName, Offset, TopicPartition
 from nebula.records.batch import LOG_APPEND_TIME, Header, read_header
-from nebula.records.committed_progress import progress_of
+from nebula.records.committed_progress import describe_waiting, progress_of
 from nebula.records.letters import resend_group
 from nebula.records.record import read_records
 from nebula.records.retries import PREFIX as RETRY_PREFIX
@@ -112,6 +112,8 @@ class PartitionLag(NamedTuple):
     """A worker's first unfinished record that does not wait for a retry; -1 for other consumers."""
     first_retry: Offset | None = None
     """A worker's first record that waits for a retry."""
+    waiting: str = ""
+    """A worker's account of the keys that wait, and of the cause."""
     scheduled: int = 0
     """The retries that have yet to arrive in a share group's retry topic. They count in its first partition."""
 
@@ -434,7 +436,11 @@ class LagWatch:
             )
             if finished or retry is not None:  # the commit may be newer than the row
                 known[row[:3]] = row._replace(
-                    committed=commit.offset, settled=finished, next_due=due, first_retry=retry
+                    committed=commit.offset,
+                    settled=finished,
+                    next_due=due,
+                    first_retry=retry,
+                    waiting=describe_waiting((commit.offset, commit.metadata)),
                 )
                 later += [(*row[:3], due)] if due != row.next_offset else []
             if pace.spend(5 + 2 * len(commit.metadata)):

@@ -230,6 +230,17 @@ class ProblemKind(StrEnum):
         ),
         fails_clients=True,
     )
+    QUEUE_BOUND = ProblemDefinition(
+        "queue_bound",
+        "A [bound](tenants.md#how-far-the-broker-looks-ahead) has kept keys of a queue from their turns for a minute",
+        ProblemAlert(
+            "NebulaQueueBoundReached",
+            "10m",
+            "warning",
+            "Some keys of the queue {{ $labels.about }} wait behind the jobs of others. Run `nebula doctor`.",
+        ),
+        affects_status=False,
+    )
     DEAD_LETTER = ProblemDefinition(
         "dead_letter",
         "A share group cannot write dead letters, or (with status 0) has given up jobs without one",

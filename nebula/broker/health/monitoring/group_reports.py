@@ -297,6 +297,7 @@ def _describe_stall(partition_lags: Iterable[PartitionLag], measured_ms: int) ->
     worst = max(stuck, key=lambda each: (each.stalled_s, each.seconds))
     label = f"{worst.topic}-{worst.partition}"
     more = f"; the same holds for {format_count(len(stuck) - 1, 'other partition')}" if stuck[1:] else ""
+    more = f"; {worst.waiting}{more}" if worst.waiting else more
     if worst.lock_limit:
         return (
             f"{label} delivers no new jobs: with {format_count(worst.delayed, 'delayed job')}, it has reached "

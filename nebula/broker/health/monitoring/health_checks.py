@@ -304,6 +304,11 @@ class HealthChecks:
         for group, text in self._shares.refused_states():
             advice = "Delete the share groups that are no longer needed, with `nebula group delete`."
             yield health_problem(ProblemKind.SHARE_STATE, group, text, advice)
+        for group, text in self._shares.lasting_limits():
+            advice = (
+                f"`nebula job list {quote(group)}` names the keys with the most jobs. Discard those, or add workers."
+            )
+            yield health_problem(ProblemKind.QUEUE_BOUND, group, f"In the queue {group}, {text}.", advice)
 
     def _dead_letters(self) -> Iterator[HealthProblem]:
         for led in self._shares.blocked_dead_letters():
