@@ -193,7 +193,6 @@ class Console(NodeService):
         self._searches = 0
         run_console_request.serve(calls, leader_calls.here)
         transfer_leaderships.serve(calls, hand_over)
-        WorkerOrders(self._clock, calls)
         self._actions, self._jobs = self._make_actions(leader_calls, group_details)
 
     async def _update_streams(self) -> bool:
@@ -207,6 +206,7 @@ class Console(NodeService):
         describe_group_now.serve(calls, group_reports.describe_now)
         find_time_range.serve(calls, self._searcher.span)
         search_records.serve(calls, self._searcher.scan)
+        WorkerOrders(self._clock, calls)
         list_used_acls.serve(calls, lambda: needed(self._authorizer))
 
     def _make_actions(self, calls: LeaderCalls, group_details: GroupDetails) -> tuple[Actions, JobActions]:
