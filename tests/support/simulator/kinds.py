@@ -6,8 +6,13 @@ from typing import Any
 from tests.support.simulator.cluster.damage import DamagedDisks
 from tests.support.simulator.cluster.handovers import HandoverComparison
 from tests.support.simulator.cluster.job_limits import LimitedWorld
-from tests.support.simulator.cluster.job_steering import SteeredWorld
-from tests.support.simulator.cluster.job_tenants import LateTicketWorld, LongTenantJobsWorld, TenantWorld
+from tests.support.simulator.cluster.job_steering import LateOrderWorld, SteeredWorld
+from tests.support.simulator.cluster.job_tenants import (
+    InterleavedWorld,
+    LateTicketWorld,
+    LongTenantJobsWorld,
+    TenantWorld,
+)
 from tests.support.simulator.cluster.jobs import (
     CeleryWorker,
     EarlyCeleryWorker,
@@ -101,6 +106,7 @@ LATE_CALLS: dict[str, Callable[[int], Any]] = {
         seed, (RunWorker, PrefetchingWorker, RetryingWorker, CeleryWorker)[seed % 4]
     ),
     "steered jobs": SteeredWorld,
+    "late orders for workers": LateOrderWorld,
     "late tickets of tenants": LateTicketWorld,
     "late letters of retries": LateRetryLetterWorld,
 }
@@ -117,6 +123,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "short jobs": ShortJobsWorld,
     "long jobs": LongJobsWorld,
     "jobs of tenants": TenantWorld,
+    "interleaved tenants": InterleavedWorld,
     "long jobs of tenants": LongTenantJobsWorld,
     "jobs of the queue loop": lambda seed: JobWorld(seed, LoopWorker),
     "jobs of Celery": lambda seed: JobWorld(seed, CeleryWorker),

@@ -5,7 +5,13 @@ import math
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.wire.queue_restrictions import FAIR_KEYS, MAX_RUNNING_PER_KEY
-from tests.support.simulator.cluster.job_tenants import QUEUE, LongTenantJobsWorld, TenantCluster, TenantWorld
+from tests.support.simulator.cluster.job_tenants import (
+    QUEUE,
+    InterleavedWorld,
+    LongTenantJobsWorld,
+    TenantCluster,
+    TenantWorld,
+)
 from tests.support.simulator.cluster.jobs import RetryingWorker, RunWorker
 
 TIER = "full"
@@ -54,6 +60,10 @@ class TenantTests(SynchronousTestCase):
         """If this failed, a crash would lose or starve a fair queue's job, or end its turns or its limit."""
         for seed in range(1, 1 + len(TenantWorld.KINDS)):
             TenantWorld(seed).run()
+
+    def test_interleaved_keys(self):
+        """If this failed, handlers would idle behind a tenant at its limit, or a new leader lose or repeat its jobs."""
+        InterleavedWorld(1).run()
 
     def test_the_limit_holds_while_leaders_change(self):
         """If this failed, a new leader or allocator would start a tenant's jobs beside those that still run."""

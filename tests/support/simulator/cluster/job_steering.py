@@ -8,11 +8,14 @@ from collections import Counter
 from contextlib import suppress
 from typing import Any
 
+from nebula.broker.admin.jobs.calls import exchange_worker_orders, post_worker_order
 from nebula.client import GiveUp
 from nebula.errors.client import ClientError
 from nebula.records.retries import RetryState, retry_topic
+from tests.support.simulator.cluster.faults import heal
 from tests.support.simulator.cluster.job_limits import LimitedWorld
-from tests.support.simulator.cluster.jobs import QUEUES, RetryingWorker
+from tests.support.simulator.cluster.jobs import QUEUES, JobCluster, JobFailed, JobWorker, RetryingWorker
+from tests.support.simulator.cluster.late_calls import WithChosenLateCalls
 from tests.support.simulator.cluster.users import User
 
 QUEUE = QUEUES[0]
@@ -117,3 +120,46 @@ class SteeredWorld(LimitedWorld):
                 self.fail(f"a dead letter of {job} was resent twice")
         self.jobs = {job: value for job, value in self.jobs.items() if job not in self._discards}
         super()._check_contract({job: value for job, value in letters.items() if job not in self.rejected})
+
+
+class OrderedWorker(JobWorker):
+    """A consumer group's worker, in which the records with the value "bad" always fail."""
+
+    async def work(self) -> None:
+        await self.client.run(self.handle, QUEUE, group=QUEUE, buffer=10, stop=self)
+
+    async def handle(self, record: Any) -> None:
+        if record.value == b"bad":
+            raise JobFailed(record.offset)
+        self.cluster.handled.append(record.offset)
+
+
+class OrderWorld(JobCluster):
+    """An operator retries and skips the records that hold a key, while the worker runs."""
+
+    partitions = (1,)
+
+    def run(self) -> str:
+        """Run the seed, and return the hash of its trace. :raises SimulationFailed: another record was skipped."""
+        self.handled: list[int] = []
+        with self.running():
+            values = self.rng.choices(["bad", "good"], [1, 7], k=60)
+            self.do(self.admin.publish_many(QUEUE, [("key", value) for value in values]))
+            OrderedWorker(self, 1)
+            deadline = self.clock.now + 300.0
+            while not self._is_empty(QUEUE):
+                if self.clock.now > deadline:
+                    self.fail("the operator cannot free the key")
+                self.run_for(1.5)
+                action = self.rng.choice([self.admin.retry_jobs, self.admin.discard_jobs])
+                self.do(action(QUEUE, all=True).addErrback(lambda failure: failure.trap(ClientError)))
+            heal(self)
+            if self.handled != [offset for offset, value in enumerate(values) if value == "good"]:
+                self.fail(f"the worker has handled {self.handled} of {values}")
+        return self.trace.hexdigest()
+
+
+class LateOrderWorld(WithChosenLateCalls, OrderWorld):
+    """Only failed records are skipped, although orders and their results are late."""
+
+    CHOSEN = post_worker_order, exchange_worker_orders

@@ -3,9 +3,13 @@
 from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any
+from unittest.mock import patch
 
 from nebula.broker.coordinators.calls import allocate_tenant_tickets
 from nebula.client.core.jobs.queue.session import WORK_S
+from nebula.cluster.shares import tenants
+from nebula.cluster.shares.allocation import GRACE_S
+from nebula.cluster.shares.tenant_allocation import HANDOVER_S
 from nebula.wire.queue_restrictions import FAIR_KEYS, MAX_RUNNING_PER_KEY
 from tests.support.simulator.cluster.faults import heal
 from tests.support.simulator.cluster.job_limits import most_running
@@ -29,6 +33,8 @@ LIMIT = 2
 TENANTS = ("flood", "flood", "flood", "second", "third")
 TURN_S = 1.0
 """Seconds in which a quiet tenant's job must start beside a flood of short ones."""
+HELD_S = 60.0
+"""Seconds for which a slow tenant stays at its limit."""
 
 
 class TenantCluster(JobCluster):
@@ -128,6 +134,52 @@ class LongTenantJobsWorld(TenantCluster, LongJobCluster):
             if sorted(self.finished()) != sorted(self.jobs):
                 self.fail("guarantees 1 and 3: not every job has finished exactly once")
         return self.trace.hexdigest()
+
+
+class InterleavedWorld(TenantCluster, LongJobCluster):
+    """The jobs of a tenant at its limit alternate with those of others, while leaders change.
+
+    The bounds on gaps are lowered to the size of the world.
+    """
+
+    partitions = 1, 2
+
+    def run(self) -> str:
+        """Run the seed, and return the hash of its trace. :raises SimulationFailed: a handler has waited."""
+        with (
+            patch.multiple(tenants, MAX_GAPS=30, LONG_LINE_GAPS=20, CACHED_RUNS=16, MIN_CACHED_RUNS=16),
+            self.running(),
+        ):
+            self.do(self.admin.alter_group_configs(QUEUE, {MAX_RUNNING_PER_KEY: LIMIT}))
+            LongJobWorker(self, 3 * LIMIT, (QUEUE,))
+            self.tenants = ("slow",)
+            self.send(QUEUE, ["long"] * LIMIT, HELD_S)
+            self.wait("the slow tenant is at its limit", lambda: len(self.runs) == LIMIT)
+            self._check_free_handlers(TURN_S)
+            for fault in self.rng.choices(FAULTS, k=2):
+                self.note(f"fault: {fault.__name__}")
+                fault(self)
+                self.settle()
+                self._check_free_handlers(TURN_S + HANDOVER_S + 2 * GRACE_S)  # leaderships may still return
+            heal(self)
+            self.wait("the slow jobs have ended", lambda: self.run_for(5.0) or not self._has_running_jobs())
+            self.drain((QUEUE,))
+            if sorted(self.finished()) != sorted(self.jobs) or self.most_per_tenant() > LIMIT:
+                self.fail("a job has not finished exactly once, or its tenant has exceeded the limit")
+        return self.trace.hexdigest()
+
+    def _check_free_handlers(self, seconds: float) -> None:
+        """Publish interleaved jobs. While one of them could run, some job must start within any `seconds`."""
+        others = self.rng.choice([["second"], ["second", "third"], [f"quiet{number}" for number in range(200)]])
+        self.tenants = ["slow"] * len(others) + others
+        self.send(QUEUE, ["short"] * 160)
+        while waiting := {job for job in self.jobs if self.tenant_of[job] != "slow"}.difference(self.finished()):
+            count = len(self.runs)
+            self.run_for(seconds)
+            if len(self.runs) == count and not waiting <= set(self.finished()):
+                self.fail(
+                    f"handlers are free, but {min(waiting)} and {len(waiting) - 1} more wait behind another tenant"
+                )
 
 
 class LateTicketWorld(WithChosenLateCalls, LongTenantJobsWorld):
