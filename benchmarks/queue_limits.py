@@ -1,9 +1,10 @@
 """Pauses and limits of a queue with 12 partitions on three nodes, as the handlers of two workers see them.
 
-python benchmarks/queue_limits.py [pause] [rate] [running] [tenants]
+python benchmarks/queue_limits.py [pause] [rate] [running] [tenants] [keys]
 
 It prints a line of JSON for each measurement. The exit status is 1 if one misses its goal: no start later than 1 s
-after a pause, a limit that is never exceeded, and 90 % of it reached. `tenant_turns.py` has the goals of `tenants`.
+after a pause, a limit that is never exceeded, and 90 % of it reached. `tenant_turns.py` has the goals of `tenants`, and
+`waiting_keys.py` those of `keys`.
 """
 
 import argparse
@@ -17,6 +18,7 @@ from contextlib import contextmanager
 from itertools import accumulate
 
 import tenant_turns
+import waiting_keys
 
 from nebula.client import Message, NebulaClient
 from nebula.testing.processes import eventually
@@ -26,7 +28,7 @@ from nebula.wire.queue_restrictions import MAX_RATE, MAX_RUNNING
 PARTITIONS, WORKERS, HANDLERS = 12, 2, 4
 RATE, RUNNING = 100, 3
 WINDOW_S, WARM_UP_S = 10.0, 2.0
-FIGURES = ("pause", "rate", "running", "tenants")
+FIGURES = ("pause", "rate", "running", "tenants", "keys")
 Figures = dict[str, float]
 
 
@@ -117,6 +119,7 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=30, help="the length of each measurement of a limit")
     parser.add_argument("--job-seconds", type=float, default=0.2, help="the length of a job, for `running`")
     tenant_turns.add_options(parser)
+    waiting_keys.add_options(parser)
     options = parser.parse_args()
     if not set(options.figures) <= set(FIGURES) or options.seconds < WINDOW_S or options.job_seconds <= 0:
         parser.error(f"choose among {', '.join(FIGURES)}, at least {WINDOW_S:g} seconds, and jobs that take some time")
@@ -124,7 +127,8 @@ def main() -> int:
         parser.error("choose at least one worker, and between 1 and --partitions flooded partitions")
     is_met = True
     for figure in dict.fromkeys(options.figures):
-        for found in tenant_turns.measure(options) if figure == "tenants" else measure(figure, options):
+        module = {"tenants": tenant_turns, "keys": waiting_keys}.get(figure)
+        for found in measure(figure, options) if module is None else module.measure(options):
             print(json.dumps({"figure": figure, **found}), flush=True)
             is_met &= bool(found["met"])
     return int(not is_met)
