@@ -4,14 +4,20 @@ import json
 import re
 import shlex
 import threading
+from pathlib import Path
+from tempfile import TemporaryDirectory
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.schedules import steering
 from nebula.broker.security.clients.audit import Audit
+from nebula.broker.security.trust.certificate_files import trusting_context
+from nebula.broker.security.trust.client_trust import client_authorities
+from nebula.broker.security.trust.secret import admin_password, read_secrets
 from nebula.client import GiveUp
 from nebula.client.core.administration import jobs as job_calls
-from nebula.errors import InvalidArgument
+from nebula.client.core.administration.acls import Acl
+from nebula.errors import InvalidArgument, NotAuthorised
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from tests.cli.running import nebula
@@ -199,3 +205,39 @@ class JobCommandTests(SynchronousTestCase):
         self.client.publish("mails", "k", "x" * 500_000)
         self.assertRegex(self.job("describe", "mails-0@6"), r" x{2000}\.\.\. \(500,000 bytes")
         self.assertEqual(len(json.loads(self.job("describe", "mails-0@6 -o json"))["value"]), 500_000)
+
+
+class WorkerOrderPermissionTests(SynchronousTestCase):
+    def test_a_worker_needs_only_read(self):
+        """If this failed, a worker with the usual ACLs would get no orders, or another user could take them."""
+        folder = Path(self.enterContext(TemporaryDirectory()))
+        secret, authority = folder / "secret", folder / "ca.pem"
+        secret.touch(0o600)
+        secret.write_bytes(b"0123456789abcdef" * 4)
+        authority.write_bytes(client_authorities(secrets := read_secrets(str(secret))))
+        broker, tls = self.enterContext(Broker(secret_file=str(secret))), trusting_context(str(authority))
+        admin = broker.client(user="admin", password=admin_password(secrets[0]), ssl_context=tls)
+        admin.create_topic("mails", 1)
+        admin.publish_many("mails", [("k", "bad"), ("k", "1")])
+        users = {}
+        for name, operation in ("worker", "read"), ("monitor", "describe"):
+            admin.set_password(name, "a long password")
+            admin.add_acls([Acl(f"User:{name}", operation, *each) for each in (("topic", "mails"), ("group", "g"))])
+            users[name] = broker.client(user=name, password="a long password", ssl_context=tls)
+
+        stop, freed = threading.Event(), threading.Event()
+        options = {"group": "g", "stop": stop, "pause": 600}
+        worker = threading.Thread(
+            target=users["worker"].run, args=(lambda job: float(job.text()) and freed.set(), "mails"), kwargs=options
+        )
+        with self.assertLogs("nebula", "WARNING"):
+            worker.start()
+            self.addCleanup(worker.join)
+            self.addCleanup(stop.set)
+            eventually("the retry", lambda: admin.groups() and any(row.metadata for row in admin.group_lag("g")))
+        host = users["monitor"]._host
+        calls = job_calls.JobCalls(host.core.cluster, "g", 5.0)
+        with self.assertRaises(NotAuthorised):
+            host.run(lambda _deadline: calls.exchange_orders([("mails", 0)], []), None).send(None)
+        self.assertEqual(admin.discard_jobs("g", jobs=["mails-0@0"]), 1)
+        self.assertTrue(freed.wait(30))

@@ -267,7 +267,10 @@ class JobActions:
         if not self._cluster.finalized(ELEVENTH):
             return []
         coordinator = await self._calls.coordinator(group)
-        return await self._cluster.ask_leader(coordinator, exchange_worker_orders, group, partitions, results)
+        try:
+            return await self._cluster.ask_leader(coordinator, exchange_worker_orders, group, partitions, results)
+        except NebulaError as error:  # the worker would take any other error for a lasting refusal
+            raise LeaderMoving(f"The coordinator of {group} does not respond: {error}.") from error
 
     # The actions of the console.
 

@@ -21,7 +21,7 @@ async def follow_orders(
     carry_out: Callable[[JobOrder], Awaitable[WorkerResult | None]],
 ) -> None:
     """Ask for orders for as long as there are `partitions` with failed records or waiting keys."""
-    loop, calls = cluster.loop, JobCalls(cluster, group, POLL_S)
+    loop, calls = cluster.loop, JobCalls(cluster, group, BUSY_S)
     results, busy_until = list[tuple[int, WorkerResult]](), 0.0
     await loop.sleep(POLL_S)
     while (waiting := partitions()) or results or loop.now < busy_until:
