@@ -574,8 +574,15 @@ class SharePartition:
 
     def set_state(self, first: Offset, end: Offset, state: RecordState) -> None:
         """Move records into or out of the state PASSED, by the rules of `positions`."""
-        for span in self._between(first, end):
-            self._update(span, lambda part: RecordSpan(part.first, part.end, state))
+        if (first := max(first, self.start)) < (end := min(end, self.end)):
+            spans, low, high = self._spans, self._index(first), self._index(end - 1)
+            changed = spans[low].part(0, first), RecordSpan(first, end, state), spans[high].part(end, UNBOUNDED)
+            around = [
+                *spans[max(0, low - 1) : low],
+                *(each for each in changed if each.size),
+                *spans[high + 1 : high + 2],
+            ]
+            spans[max(0, low - 1) : high + 2] = merge_adjacent(around)
 
     def _extend(self, end: Offset) -> None:
         """Cover the offsets up to `end`, too."""
@@ -602,7 +609,7 @@ class SharePartition:
         whole = self._spans[at]
         if changed.delivery_count and changed.state in GIVEN_UP_STATES and part.state not in GIVEN_UP_STATES:
             self.outcomes[ShareOutcome.GIVEN_UP] += part.size
-        if part.state is PASSED and changed.state is not ARCHIVED:  # whoever archives them knows how many have waited
+        if part.state is PASSED:
             self.keys.waiting = max(0, self.keys.waiting - part.size)
         before = [whole.part(whole.first, part.first)] if whole.first < part.first else []
         after = [whole.part(part.end, whole.end)] if part.end < whole.end else []

@@ -32,7 +32,17 @@ from nebula.cluster.shares.offset_runs import OffsetRuns
 from nebula.cluster.shares.partition import SharePartition
 from nebula.cluster.shares.positions import MAX_POSITIONS, Tenant
 from nebula.cluster.shares.settings import ShareSettings
-from nebula.cluster.shares.spans import ACKNOWLEDGED, ACQUIRED, ARCHIVING, AVAILABLE, PASSED, UNBOUNDED, Acquired
+from nebula.cluster.shares.spans import (
+    ACKNOWLEDGED,
+    ACQUIRED,
+    ARCHIVING,
+    AVAILABLE,
+    PASSED,
+    UNBOUNDED,
+    Acquired,
+    RecordSpan,
+    merge_adjacent,
+)
 from nebula.model import Offset
 
 MAX_GAPS, LONG_LINE_GAPS = 10_000, 1_000
@@ -337,11 +347,13 @@ class FairPartition:
         complete = [
             at for at in machine.spans if at.state is ACKNOWLEDGED and self._complete.run_end(at.first) >= at.end
         ]
-        for first, end, state, *_rest in sorted(gaps + complete):
-            if state is AVAILABLE:
-                keys.waiting += end - first - sum(high - low for low, high in self._jobless.within(first, end))
-                self._jobless.remove(first, end)
-            (self._covered if state is AVAILABLE else self._complete).remove(first, end)
+        keys.waiting += sum([span.end - span.first for span in gaps])
+        for first, end, *_rest in merge_adjacent(
+            RecordSpan(at.first, at.end, PASSED) for at in sorted(gaps + complete)
+        ):
+            keys.waiting = max(0, keys.waiting - sum(high - low for low, high in self._jobless.within(first, end)))
+            for offsets in (self._jobless, self._covered, self._complete):
+                offsets.remove(first, end)
             machine.set_state(first, end, PASSED)
             keys.end = max(keys.end, end)
         machine.advance_start()
@@ -422,6 +434,7 @@ class FairPartition:
         span, has_position = self.machine.span_at(first), line.tenant in self._keys.positions
         if span.state is PASSED and self._keys.covers(line.tenant, first):
             self.machine.set_state(first, first + 1, AVAILABLE)
+            self._keys.waiting = max(0, self._keys.waiting - 1)
             return True
         if span.state is not AVAILABLE or span.until:
             end = span.end if span.state.is_terminal else first + 1
