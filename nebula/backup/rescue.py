@@ -52,6 +52,7 @@ from nebula.cluster.state import ClusterState
 from nebula.cluster.topics import INTERNAL
 from nebula.errors.words import format_count
 from nebula.model import Offset, TopicPartition
+from nebula.records.committed_progress import WorkerCommit
 from nebula.records.record import Record
 from nebula.records.retries import STARTS_CONFIG, retry_topic
 from nebula.records.schedule_history import ScheduleHistory, TargetCopy
@@ -113,9 +114,19 @@ class OffsetTranslation:
     def __getitem__(self, old: Offset) -> Offset:
         return self._translated.get(old, self._next)
 
+    def commit(self, stored: StoredOffset) -> StoredOffset:
+        """A worker's metadata marks later offsets as finished. It is dropped if those now have other records."""
+        end = _marked_end(stored)
+        is_valid = end == stored.offset or (self[stored.offset], self[end]) == (stored.offset, end)
+        return stored._replace(offset=self[stored.offset], metadata=stored.metadata if is_valid else "")
+
     def position(self, old: ShareProgress) -> ShareProgress:
         spans = (span._replace(first=self[span.first], end=self[span.end]) for span in old.spans or ())
         return ShareProgress(self[old.start], [span for span in spans if span.first < span.end])
+
+
+def _marked_end(stored: StoredOffset) -> Offset:
+    return WorkerCommit.decode((stored.offset, stored.metadata)).end
 
 
 class PlannedTopic(NamedTuple):
@@ -520,7 +531,7 @@ class Rescue:
 
     def _translation(self, tp: TopicPartition, first: Offset) -> OffsetTranslation:
         """A translation of the groups' positions in `tp`, for a new partition that starts at `first`."""
-        wanted = [at.offset for at in self._commits.get(tp, {}).values()]
+        wanted = [at for each in self._commits.get(tp, {}).values() for at in (each.offset, _marked_end(each))]
         for position in self._shares.get(tp, {}).values():
             wanted += [position.start, *(offset for span in position.spans or () for offset in span[:2])]
         return OffsetTranslation(first, wanted)
@@ -566,7 +577,7 @@ class Rescue:
         shares: dict[str, dict[TopicPartition, ShareProgress]] = {}
         for tp, translation in translations.items():
             for group, stored in self._commits.get(tp, {}).items():
-                commits.setdefault(group, {})[tp] = stored._replace(offset=translation[stored.offset])
+                commits.setdefault(group, {})[tp] = translation.commit(stored)
             for group, position in self._shares.get(tp, {}).items():
                 shares.setdefault(group, {})[tp] = translation.position(position)
             if not translation.is_exact and (tp in self._commits or tp in self._shares):

@@ -9,12 +9,13 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.backup.cluster_access import ClusterAccess, ShareProgress
+from nebula.backup.cluster_access import ClusterAccess, ShareProgress, StoredOffset
 from nebula.backup.rescue import OffsetTranslation, Rescue
 from nebula.backup.survivor import Survivor
 from nebula.client.core.membership.commits import CommittedOffset
 from nebula.cluster.shares.spans import StoredSpan
 from nebula.model import TopicPartition
+from nebula.records.committed_progress import WorkerCommit
 from nebula.testing import Broker
 from tests.backup.test_backup import Interrupted, interrupted
 from tests.backup.test_schedule_reconciliation import ALL, all_delivered, schedule_four
@@ -147,6 +148,15 @@ class ScheduleTests(SynchronousTestCase):
 
 
 class TranslationTests(SynchronousTestCase):
+    def test_a_workers_finished_records(self) -> None:
+        """If this failed, a worker would skip unfinished records that have got the offsets of finished ones."""
+        stored = StoredOffset(*WorkerCommit([0, 3], 5, {}, []).encode())
+        for olds, metadata in (range(5), stored.metadata), ((0, 2, 3, 4), ""), (range(4), ""):
+            translation = OffsetTranslation(0, [0, 5])
+            for new, old in enumerate(olds):
+                translation.published(old, new)
+            self.assertEqual(translation.commit(stored), StoredOffset(0, metadata))
+
     def test_gaps_and_other_records(self) -> None:
         """If this failed, other jobs than the finished ones would count as finished,
         also those published during the rescue."""

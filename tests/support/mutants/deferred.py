@@ -26,7 +26,7 @@ DEFERRED = (
            NodeJournal.write, "[foreign.data, *data]", "[bytes(len(foreign.data)), *data]",
            _by_long("test_all_nodes_lose_power")),
     Mutant("nobody syncs the deferred batches of a detached replica",
-           AttachedReplicas.detach, "self._take_over_deferred(attached)", "pass",
+           AttachedReplicas.detach, "self._sync_deferred(attached)", "pass",
            _by("test_the_batches_of_a_detached_replica_are_synced")),
     Mutant("nobody syncs the deferred batches that the journal refuses",
            Drain._request_sync, "fast_path.take_over_deferred(deferred)", "pass",
