@@ -14,11 +14,11 @@ import { DENIED, get, hold, live, useNews, useWatch } from "./store.js";
 import { Topics } from "./topics.js";
 import { Window, Wrong, lazy, learn } from "./ui.js";
 
-const Chaos = lazy(() => import("./chaos.js").then((module) => module.Chaos));
-const Schemas = lazy(() => import("./schemas.js").then((module) => module.Schemas));
-const Schedules = lazy(() => import("./schedules.js").then((module) => module.Schedules));
-const Tiers = lazy(() => import("./tiers.js").then((module) => module.Tiers));
-const Mirrors = lazy(() => import("./mirrors.js").then((module) => module.Mirrors));
+const Chaos = lazy(() => import("./chaos.js"), "Chaos");
+const Schemas = lazy(() => import("./schemas.js"), "Schemas");
+const Schedules = lazy(() => import("./schedules.js"), "Schedules");
+const Tiers = lazy(() => import("./tiers.js"), "Tiers");
+const Mirrors = lazy(() => import("./mirrors.js"), "Mirrors");
 
 /** @type {{page: string, name: string, draw: (props: any) => any, icon?: string, under?: string}[]} `under`: the page is a tab of that one, and not in the navigation. */
 const PAGES = [

@@ -10,8 +10,8 @@ import { to, useRoute } from "./route.js";
 import { useWatch } from "./store.js";
 import { Ask, Command, Copy, List, Sheet, Sign, State, Table, Tabs, Wrong, NoRight, lazy, useWide } from "./ui.js";
 
-const Jobs = lazy(() => import("./jobs.js").then((module) => module.Jobs));
-const Pause = lazy(() => import("./jobs.js").then((module) => module.Pause));
+const Jobs = lazy(() => import("./jobs.js"), "Jobs");
+const Pause = lazy(() => import("./jobs.js"), "Pause");
 const KINDS = { share: "queue (share)" };
 const TREND = { rising: "↗ rising", falling: "↘ falling", steady: "→ steady" };
 
@@ -97,7 +97,7 @@ const MEMBERS = [
 
 /** @param {{group: any}} props */
 function Members({ group }) {
-  const protocol = group.protocol;
+  const { protocol } = group;
   const columns = MEMBERS.filter(({ key }) => (key !== "epoch" || protocol !== "classic") && (key !== "lag" || protocol !== "share"));
   return html`<${Sheet} title=${protocol === "share" ? "Workers" : "Members"} more=${`${protocol === "classic" ? "generation" : `${protocol} protocol, epoch`} ${group.generation}, coordinator ${group.coordinator}`}>
     ${group.members.length ? html`<${Table} caption="Members" columns=${columns} rows=${group.members} id=${(row) => row.member} />` : html`<p class="soft">${protocol === "share" ? "No worker is running." : "The group has no active members."}</p>`}</${Sheet}>`;

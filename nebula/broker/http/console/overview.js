@@ -10,7 +10,7 @@ import { get, useWatch } from "./store.js";
 import { Plot } from "./plot.js";
 import { Command, Sheet, Sign, Spark, Table, HealthProblems, Who, Window, Wrong, condition, lazy, useWide, worded } from "./ui.js";
 
-const QueueNotices = lazy(() => import("./jobs.js").then((module) => module.QueueNotices));
+const QueueNotices = lazy(() => import("./jobs.js"), "QueueNotices");
 
 /** @param {{cluster: any}} props */
 function Verdict({ cluster: { verdict } }) {

@@ -6,7 +6,7 @@ import { clock, count, plural, printable, quoted, short, span } from "./format.j
 import { to } from "./route.js";
 import { Ask, Choice, Command, Sheet, Table, lazy } from "./ui.js";
 
-const RetryErrors = lazy(() => import("./jobs.js").then((module) => module.RetryErrors));
+const RetryErrors = lazy(() => import("./jobs.js"), "RetryErrors");
 
 /** @param {{topic: string, group?: string, close: () => void}} props */
 export function Resend({ topic, group, close }) {

@@ -13,11 +13,9 @@ import { Ask, Command, List, State, Table, Tabs, TopicTabs, HealthProblems, Who,
 /** Whether a topic has one of the names that dead letter topics have by default. @param {string} topic */
 const holdsDeadLetters = (topic) => topic.startsWith("dlq.") || topic.endsWith("-dead");
 
-const LIFETIME_MS = 15_000;
-
-const Publish = lazy(() => import("./publish.js").then((module) => module.Publish));
-const TopicSchedules = lazy(() => import("./schedules.js").then((module) => module.TopicSchedules));
-const TopicTiers = lazy(() => import("./tiers.js").then((module) => module.TopicTiers));
+const Publish = lazy(() => import("./publish.js"), "Publish");
+const TopicSchedules = lazy(() => import("./schedules.js"), "TopicSchedules");
+const TopicTiers = lazy(() => import("./tiers.js"), "TopicTiers");
 
 /** @type {import("./ui.js").Column[]} */
 const COLUMNS = [
@@ -73,7 +71,7 @@ const Groups = ({ topic }) => topic.groups.length ? html`<${Table} caption=${`Gr
 /** @param {{topic: any, writes: boolean}} props */
 function Settings({ topic, writes }) {
   const [deletion, setDeletion] = useState(null); // it keeps the ID, because another topic may take the name meanwhile
-  return html`${topic.configs.length ? html`<${Configs} kind="topic" name=${topic.topic} configs=${topic.configs} writes=${writes} />` : html`<p class="empty">To see this topic's configs, you need the permission describe-configs.</p>`}
+  return html`<${Configs} kind="topic" name=${topic.topic} configs=${topic.configs} writes=${writes} />
     ${writes && (!topic.internal || topic.topic.startsWith("__schedules.")) && html`<p class="row" style="margin-top:20px"><button type="button" class="grave" onClick=${() => setDeletion({ topic: topic.topic, id: topic.id })}>Delete this topic</button></p>`}
     ${deletion && html`<${Ask} title=${`Delete ${topic.topic}`} name="topic-delete" press="Delete all its records" grave close=${() => setDeletion(null)} body=${deletion} done=${() => (location.hash = "#/topics")} />`}`;
 }
@@ -121,33 +119,27 @@ function Topic({ name, tab, cluster }) {
   if (error) return html`<div class="title"><h1>${name}</h1></div><${Wrong} error=${error} /><p style="margin-top:12px"><a href="#/topics">All topics</a></p>`;
   if (!topic) return html`<div class="title"><h1>${name}</h1></div><p class="empty">Loading…</p>`;
   const sum = (key) => topic.partitions.reduce((all, one) => (all == null || one[key] == null ? null : all + one[key]), 0);
-  const count_ = topic.partitions.length;
+  const partitions = topic.partitions.length;
   const config = (key) => topic.configs.find((row) => row.name === key)?.value || "";
   const tiered = config("remote.storage.enable") === "true";
   const source = config("nebula.mirror").split("/")[0];
-  return html`<div class="title"><h1>${name}</h1><small>${plural(count_, "partition")} on ${plural(topic.replicas, "node")}, <span title="Transactions and scheduled deliveries also take offsets for their markers.">${sum("records") === 1 ? "1 offset" : `${short(sum("records"))} offsets`}</span>, ${bytes(sum("bytes"))}${tiered ? " on disk" : ""}, ${short(sum("published_per_s"))} published/s</small>
+  return html`<div class="title"><h1>${name}</h1><small>${plural(partitions, "partition")} on ${plural(topic.replicas, "node")}, <span title="Transactions and scheduled deliveries also take offsets for their markers.">${sum("records") === 1 ? "1 offset" : `${short(sum("records"))} offsets`}</span>, ${bytes(sum("bytes"))}${tiered ? " on disk" : ""}, ${short(sum("published_per_s"))} published/s</small>
       ${topic.state !== "ok" && html`<${State} is=${topic.state} />`}<span class="row" style="margin-left:auto">${publishes && html`<button type="button" class="main" onClick=${() => (setLike(null), setOpen("publish"))}>Publish</button>`}${writes && holdsDeadLetters(name) && html`<button type="button" onClick=${() => setOpen("resend")}>Send back…</button>`}<button type="button" onClick=${() => setOpen("copy")}>Copy as…</button></span></div>
     ${cluster.troubles && html`<${HealthProblems} rows=${cluster.troubles.filter(({ kind, about }) => (kind === "restore" ? about === name : kind === "transaction" && about.replace(/-\d+$/, "") === name))} />`}
-    <${Lifetime} name=${name} configs=${JSON.stringify(topic.configs)} />
+    <${Lifetime} key=${JSON.stringify(topic.configs)} name=${name} />
     ${source && html`<p class="note" style="margin-bottom:16px">This topic is a mirror of ${cluster.troubles ? html`<a href=${to(["mirrors", source])}>${source}</a>` : source}. It accepts producers once the mirror is promoted.</p>`}
     <${Tabs} label=${name} at=${tab} tabs=${TABS.filter(([one]) => (one !== "tiers" || tiered) && (one !== "schedules" || topic.has_schedules)).map(([one, said]) => [one, said, to(["topics", name, ...(one === "records" ? [] : [one])])])} />
     ${tab === "partitions" ? html`<${Partitions} topic=${topic} />${writes && !topic.internal && html`<p style="margin-top:20px"><button type="button" onClick=${() => setOpen("grow")}>Add partitions…</button></p>`}` : tab === "schedules" ? html`<${TopicSchedules} name=${name} writes=${writes} />` : tab === "tiers" ? html`<${TopicTiers} name=${name} cluster=${cluster} />` : tab === "groups" ? html`<${Groups} topic=${topic} />` : tab === "settings" ? html`<${Settings} topic=${topic} writes=${writes} />`
-      : html`<${Records} key=${name} topic=${name} partitions=${count_} published=${published} again=${publishes ? (record) => (setLike(record), setOpen("publish")) : undefined} resend=${writes ? () => setOpen("resend") : undefined} />`}
-    ${open === "grow" && html`<${Grow} topic=${name} present=${count_} close=${() => setOpen("")} />`}${open === "resend" && html`<${Resend} topic=${name} close=${() => setOpen("")} />`}
-    ${open === "publish" && html`<${Publish} topic=${name} partitions=${count_} like=${like} done=${() => setPublished(published + 1)} close=${() => setOpen("")} />`}${open === "copy" && html`<${CopyAs} topic=${name} query=${query} close=${() => setOpen("")} />`}`;
+      : html`<${Records} key=${name} topic=${name} partitions=${partitions} published=${published} again=${publishes ? (record) => (setLike(record), setOpen("publish")) : undefined} resend=${writes ? () => setOpen("resend") : undefined} />`}
+    ${open === "grow" && html`<${Grow} topic=${name} present=${partitions} close=${() => setOpen("")} />`}${open === "resend" && html`<${Resend} topic=${name} close=${() => setOpen("")} />`}
+    ${open === "publish" && html`<${Publish} topic=${name} partitions=${partitions} like=${like} done=${() => setPublished(published + 1)} close=${() => setOpen("")} />`}${open === "copy" && html`<${CopyAs} topic=${name} query=${query} close=${() => setOpen("")} />`}`;
 }
 
-/** What will happen to the records. The nodes work that out for each request, so it is asked for only now and then. @param {{name: string, configs: string}} props */
-function Lifetime({ name, configs }) {
-  const [text, setText] = useState("");
-  useEffect(() => {
-    const stop = new AbortController();
-    const load = () => get(`/api/lifetime/${encodeURIComponent(name)}`, stop.signal).then((status) => setText(status.text), (error) => stop.signal.aborted || setText(error.code === "NEB-3103" ? "" : "What will happen to the records is unknown right now."));
-    const timer = setInterval(load, LIFETIME_MS);
-    load();
-    return () => (stop.abort(), clearInterval(timer));
-  }, [name, configs]);
-  return text && html`<p class="soft lifetime" style="margin-bottom:16px">${text}</p>`;
+/** What will happen to the records. That costs the nodes some work, so it is not watched. @param {{name: string}} props */
+function Lifetime({ name }) {
+  const [result, setResult] = useState(null); // the status or the error, and each has a text
+  useEffect(() => void get(`/api/lifetime/${encodeURIComponent(name)}`).then(setResult, setResult), []);
+  return html`<p class="soft" style="margin-bottom:16px">${result?.text}</p>`;
 }
 
 /** The page. @param {{cluster: any}} props */

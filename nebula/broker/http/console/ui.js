@@ -138,10 +138,10 @@ export const Command = ({ text }) => html`<div class="command"><code tabindex="0
 export const Wrong = ({ error }) =>
   html`<p class="note bad" role="alert"><b>${error.text}</b> ${error.todo || ""} ${error.code ? html`<span class="soft">${error.code}</span>` : ""}</p>`;
 
-/** A component whose module is fetched when it is first shown, so that the console opens quickly. @param {() => Promise<any>} load */
-export const lazy = (load) => (props) => {
+/** A component whose module is fetched when it is first shown, so that the console opens quickly. @template T @param {() => Promise<T>} load @param {keyof T} name */
+export const lazy = (load, name) => (props) => {
   const [{ component, error }, set] = useState(/** @type {any} */ ({}));
-  useEffect(() => void load().then((component) => set({ component }), () => set({ error: { text: "This part could not be loaded.", todo: "Reload the page." } })), []);
+  useEffect(() => void load().then((module) => set({ component: module[name] }), () => set({ error: { text: "This part could not be loaded.", todo: "Reload the page." } })), []);
   return component ? html`<${component} ...${props} />` : error && html`<${Wrong} error=${error} />`;
 };
 

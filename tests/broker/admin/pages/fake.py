@@ -84,6 +84,8 @@ class Api(Resource):
                 return {**listed([OPEN], query, "transaction"), "incomplete": None}
             case ["topics", name] if name in world.topics:
                 return world.topic(name) | {"may_publish": not self.limited}
+            case ["lifetime", name] if name in world.topics:
+                return {"text": "Records are kept until they are deleted by hand."}
             case ["me"]:
                 return reader("alice" if self.limited else None if world.is_open else "ops", world.is_open)
             case ["groups", name] if name in world.groups:
