@@ -185,6 +185,15 @@ class ProducerState:
         except ProducerError:
             return False
 
+    def batch_from(self, header: Header) -> DuplicateBatch | None:
+        """The producer's recent batch that begins with the same sequence number, whatever its length."""
+        known = self.rows.get(header.producer_id)
+        if known is not None and PRODUCER.unpack_from(known)[1] == header.producer_epoch:
+            for first, last, end, term in _batches(known):
+                if first == header.base_sequence:
+                    return DuplicateBatch(end - (last - first) % SEQUENCES - 1, Position(term, end))
+        return None
+
     def expects(self, header: Header) -> bool:
         """Whether this batch is known to be its producer's next."""
         return 0 < header.base_sequence == self.next_sequence(header.producer_id, header.producer_epoch)

@@ -5,7 +5,7 @@ and `RaftInputs` for the rest of the package. The fast path also uses `offload.p
 members of `RaftNode` are for its roles. Each member is documented in the class that implements it.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from nebula.model import Offset, Position, Term, Voter
@@ -224,6 +224,8 @@ class ElectorView(Protocol):
 class TailView(Protocol):
     """The state of a `Tail`."""
 
+    @property
+    def entries(self) -> Sequence[Entry]: ...
     @property
     def pending_bytes(self) -> int: ...
     @property

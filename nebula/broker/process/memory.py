@@ -77,6 +77,11 @@ class MemoryLimits:
         return self.total // 16
 
     @property
+    def record_ids(self) -> int:
+        """For the IDs of recent records (`IdTables`)."""
+        return self.total // 8
+
+    @property
     def decoded_records(self) -> int:
         """For the records that become deliveries of schedules or dead letters. Each takes a few copies."""
         return self.total // 32

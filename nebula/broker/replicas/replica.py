@@ -30,6 +30,7 @@ from nebula.cluster.schedules import AdmitSchedules, invalid_schedules, misplace
 from nebula.cluster.topics import Topic
 from nebula.model import (
     START,
+    Buffer,
     DiskFull,
     GroupID,
     InvariantBroken,
@@ -212,6 +213,10 @@ class Replica(ReplicaState):
         self._driver.follow_start(before)
         self.touch()
         return done
+
+    def unwritten(self, offset: Offset) -> list[Buffer]:
+        """The batches after `offset` that a leader has accepted, and that are not in its log yet."""
+        return [entry.data for entry in self.raft.tail.entries if entry.end.offset > offset]
 
     def watch(self, wake: Callable[[], None]) -> None:
         """Call `wake` whenever the high watermark moves or leadership changes."""
@@ -745,6 +750,17 @@ class Appends:
         producers.end = end
         self._drain.accepted(replica)
         self._waiters.wait(end, end.offset - 1, done)
+
+    def when_committed(self, end: Offset, value: Offset, done: CommitCallback) -> None:
+        """Call `done(value, None)` once the leader's records before `end` could be acknowledged."""
+        replica = self._replica
+        if not replica.leads:
+            done(-1, NotLeading(f"{replica.name} is not led by this node"))
+        elif end <= replica.commit.offset and not replica.is_strict:
+            done(value, None)
+        else:
+            (self.strict if replica.is_strict else self._waiters).wait(replica.end, value, done)
+            replica.touch()
 
     def wait(self, end: Position, done: CommitCallback) -> None:
         """Call `done` when a batch that the fast path has appended is committed."""

@@ -160,6 +160,11 @@ class Connection:
         return self._wire.features
 
     @property
+    def supported_level(self) -> int:
+        """The highest level that the node supports; 0 for Kafka, and for a node that had no cluster yet."""
+        return self._wire.supported.get(LEVEL_FEATURE, 0)
+
+    @property
     def sasl_versions(self) -> SaslVersions | None:
         """The node's versions of the SASL APIs, if their requests may be pipelined.
 
