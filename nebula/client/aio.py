@@ -78,7 +78,10 @@ class AsyncioFuture(NotifyingOutput, asyncio.Future[Published]):
         return self._waiters  # a future of asyncio does not expose its `__dict__`
 
     def stored(self, _index: int, partition: int, offset: int) -> None:
-        self._session.settle_soon(self, {"partition": partition, "offset": offset})
+        self.succeeded(0, {"partition": partition, "offset": offset})
+
+    def succeeded(self, _index: int, result: Published) -> None:
+        self._session.settle_soon(self, result)
         self.is_pending = False
         if self._waiters:
             self.end()

@@ -16,6 +16,7 @@ from nebula.client.core.client import Core
 from nebula.client.core.connections.apis import PRODUCE
 from nebula.client.core.loop import Promise
 from nebula.client.core.producing.batches import Outgoing, Publication, Published
+from nebula.client.core.producing.conditions import ConditionalRecord
 from nebula.client.core.producing.sender import SEQUENCES
 from nebula.client.core.settings import CODECS
 from nebula.client.iothread import IOThread
@@ -58,6 +59,8 @@ class DirectPublisher:
     def publish(self, topic: str, row: Outgoing) -> Published | CorePublish:
         """Publish a record, and return its result, or what is left for the core to do."""
         thread, (record, size, partition) = self._thread, row
+        if record.__class__ is ConditionalRecord:
+            return lambda _seconds: self._core.publisher.one(topic, row)
         lease: ProducerLease | None = self._core.producer.lease  # type: ignore[assignment]
         # A call that the core has not finished may hold earlier records of this thread.
         if lease is None or thread.calls or lease.is_recalled or size > MAX_RECORD_BYTES or get_ident() == thread.ident:

@@ -180,6 +180,9 @@ class FutureOutcomes(BatchTarget):
     def stored_all(self, futures: list[PublishFuture], partition: int, base: int) -> None:
         self._loop.soon(self._resolve, futures, partition, base)
 
+    def succeeded(self, future: PublishFuture, result: Published) -> None:
+        self._loop.soon(future._settle, future.set_result, result)
+
     def failed(self, future: PublishFuture, error: ClientError) -> None:
         future.error = error
         self._on_failure(future)
@@ -211,6 +214,9 @@ class FutureRecord:
 
     def stored(self, _index: int, partition: int, offset: int) -> None:
         self._outcomes.stored(self.future, partition, offset)
+
+    def succeeded(self, _index: int, result: Published) -> None:
+        self._outcomes.succeeded(self.future, result)
 
     def failed(self, _index: int, error: ClientError) -> None:
         self._outcomes.failed(self.future, error)

@@ -171,6 +171,13 @@ nebula.retention.consumed boolean|long default=false fast_path=true broker=nebul
     since=11 new_values=[^tTfF].*
   Whether to delete the records that all groups of the topic have passed. A topic without a group keeps its records. A number means true,
   and is the minimum age of the deleted records in milliseconds.
+nebula.id.window.ms long default=86400000 low=1 fast_path=true since=11
+  For how long after a record's arrival another one with its ID is not stored, at least.
+nebula.id.window.records int default=500000 low=1 high=10000000 fast_path=true since=11
+  Maximum number of a partition's latest records, with or without an ID, whose IDs it remembers. Each ID takes 30 bytes of the leader's memory,
+  and a new leader reads these records before it accepts one with an ID.
+nebula.id.former.partitions list default= fast_path=true since=11
+  Set when partitions are added: the earlier counts, each with the time at which it ended. A repeated ID is also looked up where it went then.
 nebula.deletion.protection boolean default=false fast_path=true
   If true, nobody can delete the topic or its schedule topic, not even a super user. Its records can still expire or be trimmed.
 max.message.bytes int default=1048588 high={MAX_BATCH} fast_path=true broker=message.max.bytes copied=true
@@ -263,13 +270,15 @@ UNRECONCILED, MAX_PENDING = "nebula.schedules.unreconciled", "nebula.schedules.m
 CONSUMED, TOMBSTONE_MS = "nebula.retention.consumed", "delete.retention.ms"
 MIN_TOMBSTONE_MS = 86_400_000
 """How long a tombstone stays at least, unless `TOMBSTONE_MS` is set."""
+ID_WINDOW_MS, ID_WINDOW_RECORDS = "nebula.id.window.ms", "nebula.id.window.records"
+FORMER_PARTITIONS = "nebula.id.former.partitions"
 DELETION_PROTECTION = "nebula.deletion.protection"
 COMPACTION_LAGS = "min.compaction.lag.ms", "max.compaction.lag.ms"
 ORDINARY, RESTORING = "nebula.schedules.ordinary", "nebula.restoring"
 PROMOTION, FENCED, FENCED_BY = "nebula.mirror.promotion", "nebula.mirror.fenced", "nebula.mirror.fenced.by"
 SET_BY_NEBULA = frozenset(
     (UNRECONCILED, ORDINARY, RESTORING, PROMOTION, FENCED, FENCED_BY, "nebula.mirror", "nebula.mirror.promoted")
-) | {"nebula.retries.topics", "nebula.retries.start.offsets", "nebula.letters.topics"}
+) | {"nebula.retries.topics", "nebula.retries.start.offsets", "nebula.letters.topics", FORMER_PARTITIONS}
 """The configs in which restores, mirrors and coordinators keep their state."""
 UNFINISHED = "unfinished:"
 """The beginning of `PROMOTION` while the nodes have work left. JSON follows it, and is the whole value afterwards."""

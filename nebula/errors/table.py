@@ -382,6 +382,9 @@ NEB-3208 TransactionUnknown
 NEB-3209 TransactionMisuse
   what: A transactional client was used to publish outside a transaction, or to run two transactions at once.
   do: Publish inside `with client.transaction():`. For non-transactional records, create another client without transactional_id.
+NEB-3210 Conflict
+  what: Nothing was stored, because the key has had a record since `if_version`, or the leader can no longer tell.
+  do: Read the key's current value and version, decide again, and publish with the new version.
 NEB-3301 OffsetOutOfRange kafka 1
   what: The offset is before the partition's log start offset or after its end. The message gives the valid range.
   do: Retention may have deleted the records, or the topic was recreated. Seek to an offset in the range; "latest" skips unread records.

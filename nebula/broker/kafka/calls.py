@@ -7,8 +7,10 @@ from nebula.broker.calls.json_types import CheckedOffset
 from nebula.broker.replicas.appends import ReplicasLost, ReplicasUnreachable, TooManyWaits
 from nebula.cluster.admission import TopicNotWritable
 from nebula.cluster.topics import BadTopicName
+from nebula.levels import ELEVENTH
 from nebula.model import DiskFailed, DiskFull, GroupID, InvalidBatch, NotLeading, Offset
 from nebula.raft import Overloaded
+from nebula.storage import NotLocal
 
 APPEND_ERRORS = (
     NotLeading,
@@ -28,6 +30,11 @@ APPEND_ERRORS = (
 def publish_batch(topic: str, partition: int, batch: str, /) -> dict[str, int]:
     """Append a batch, in base64, that a node publishes itself.
     Returns its partition and offset once it is committed."""
+
+
+@peer_call("record_ids", LEADER_TERM, NotLocal, *APPEND_ERRORS, since=ELEVENTH)
+def find_record_ids(topic: str, partition: int, ids: list[str], /) -> list[Offset]:
+    """The committed offset of each of these IDs, which are in hexadecimal; -1 if the partition's window lacks it."""
 
 
 @peer_call("hand_over", CALL_NUMBER)

@@ -34,8 +34,11 @@ from nebula.broker.kafka.apis.produce import ProduceApi, TransactionalBatches
 from nebula.broker.kafka.apis.topics import PlacementApi, TopicApi
 from nebula.broker.kafka.apis.transactions import TransactionApi
 from nebula.broker.kafka.apis.users import TokenApi, UserApi
-from nebula.broker.kafka.calls import describe_quorum, elect_preferred_leaders, publish_batch
+from nebula.broker.kafka.calls import describe_quorum, elect_preferred_leaders, find_record_ids, publish_batch
 from nebula.broker.kafka.client_sockets import ProduceGrants
+from nebula.broker.kafka.conditions.appends import ConditionalAppends
+from nebula.broker.kafka.conditions.id_tables import IdTables
+from nebula.broker.kafka.conditions.moved_ids import MovedIds
 from nebula.broker.kafka.connection_limits import IdleClients
 from nebula.broker.kafka.fetch_handover import FetchHandover
 from nebula.broker.kafka.fetch_sessions import Sessions
@@ -212,12 +215,26 @@ class ServiceHost:
         self._responses = ResponseMemory(self.reactor, self.memory.responses)
         self.replicas.limit_responses(self._responses)
         self.decoded = MemoryBudget(self.reactor, self.memory.decoded_records)
+        self.id_tables = IdTables(self.memory.record_ids, self.wall_ms)
+        self.replicas.listen(self.id_tables)
 
     def _produce_api(self, batches: TransactionalBatches) -> ProduceApi:
         cluster, replicas, partitions = self.cluster, self.replicas, self.partitions
         hints = LeaderHints(cluster, replicas, partitions, self.reactor)
+        moved = MovedIds(cluster, replicas, self.id_tables, self.turns, self.wall_ms)
+        find_record_ids.serve(self.peers.peer_calls, moved.find_here)
+        conditional = ConditionalAppends(cluster, self.id_tables, moved, self.turns, self.wall_ms)
         return ProduceApi(
-            cluster, replicas, partitions, self.quotas, batches, self.budget, self.wall_ms, self.schemas, hints
+            cluster,
+            replicas,
+            partitions,
+            self.quotas,
+            batches,
+            self.budget,
+            self.wall_ms,
+            self.schemas,
+            hints,
+            conditional,
         )
 
     def _owners(self, listeners: Addresses, awaited: Callable[[], str]) -> list[object]:
@@ -250,7 +267,7 @@ class ServiceHost:
             MetadataApi(
                 cluster, replicas, partitions, authorizer, topics, self.identity, self.topic_metadata, self.turns
             ),
-            TopicApi(cluster, authorizer, quotas, topics, self.settings, self.turns),
+            TopicApi(cluster, authorizer, quotas, topics, self.settings, self.turns, self.wall_ms),
             ConfigApi(cluster, authorizer, groups, listeners, self.settings, self.operations, self.wall_ms),
             ClusterApi(
                 cluster,

@@ -89,9 +89,16 @@ class MetadataResponse(TypedDict, total=False):
     error_code: int  # v13+
 
 
+class ProduceRequestConditions(TypedDict, total=False):
+    by_id: bool
+    topic_id: bytes
+    versions: list[int]
+
+
 class ProduceRequestPartitionData(TypedDict, total=False):
     index: int
     records: memoryview | None
+    conditions: ProduceRequestConditions  # v9+
 
 
 class ProduceRequestTopicData(TypedDict, total=False):
@@ -117,6 +124,17 @@ class ProduceResponseCurrentLeader(TypedDict, total=False):
     leader_epoch: int
 
 
+class ProduceResponseElsewhere(TypedDict, total=False):
+    partition: int
+    offset: int
+
+
+class ProduceResponseOutcomes(TypedDict, total=False):
+    stored: int
+    offsets: list[int]
+    elsewhere: list[ProduceResponseElsewhere]
+
+
 class ProduceResponsePartitionResponses(TypedDict, total=False):
     index: int
     error_code: int
@@ -126,6 +144,7 @@ class ProduceResponsePartitionResponses(TypedDict, total=False):
     record_errors: list[ProduceResponseRecordErrors]  # v8+
     error_message: str | None  # v8+
     current_leader: ProduceResponseCurrentLeader  # v10+
+    outcomes: ProduceResponseOutcomes  # v9+
 
 
 class ProduceResponseResponses(TypedDict, total=False):

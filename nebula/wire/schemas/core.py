@@ -1,4 +1,12 @@
-"""Messages of the calls that nearly every client makes: versions, metadata, publishing, fetching, offsets."""
+"""Messages of the calls that nearly every client makes: versions, metadata, publishing, fetching, offsets.
+
+Nebula adds two tags to Produce (`nebula.broker.kafka.conditions`):
+
+- `conditions`: with `by_id`, leave out the records whose ID is in the log. `versions` is empty, or has an offset for
+  each record from which the topic with `topic_id` must have no record of its key.
+- `outcomes`: how many records were `stored` at `base_offset`. Unless all were, `offsets` has that of each record or of
+  its original, -1 for a conflict, or -2 if the next row of `elsewhere` has the original's place.
+"""
 
 TEXT = """
 request 18 ApiVersions 3 served 0-5
@@ -66,6 +74,10 @@ request 0 Produce 9 served 3-13 advertised-from 0
     partition_data []
       index int32
       records records 0+ null 0+
+      conditions {} 9+ tag 10000 9+
+        by_id bool
+        topic_id uuid
+        versions int64[]
 response 0 Produce 9
   responses []
     name string 0-12
@@ -83,6 +95,12 @@ response 0 Produce 9
       current_leader {} 10+ tag 0 10+
         leader_id int32 = -1
         leader_epoch int32 = -1
+      outcomes {} 9+ tag 10000 9+
+        stored int32
+        offsets int64[]
+        elsewhere []
+          partition int32
+          offset int64
   throttle_time_ms int32 1+
   node_endpoints [] 10+ tag 0 10+
     node_id int32

@@ -19,6 +19,7 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.transaction_coordinators import RETRIABLE_ERRORS, TransactionCoordinators
+from nebula.broker.kafka.conditions.appends import ConditionalAppends
 from nebula.broker.kafka.connection import Caller, NamedPartition, header_of, requests_paused
 from nebula.broker.kafka.leader_hints import LeaderHints
 from nebula.broker.kafka.partition_servers import PartitionServers
@@ -131,6 +132,7 @@ class ProduceApi:
     wall_ms: Callable[[], int]
     schemas: SchemaTopic
     hints: LeaderHints
+    conditional: ConditionalAppends
 
     def produce(
         self, body: bodies.ProduceRequest, version: int, caller: Caller
@@ -277,11 +279,15 @@ class ProduceApi:
                 return
             header = validate_produced_batch(admission, replica.name, records, version, call.body["transactional_id"])
             now = self.wall_ms()
-            if admission.schema_parts or inspects_records(admission, header, now):
+            conditions = part.get("conditions")
+            if conditions or admission.schema_parts or inspects_records(admission, header, now):
                 call.count_inspected(header.count)
             if admission.schema_parts:
                 self.schemas.check(topic.name, admission.schema_parts, records)
             batch, header = admission.take(replica.name, records, header, now)
+            if conditions:  # its producer has no other batch in flight, so there is no order to check
+                done = call.waiter(replica, row, header)
+                return self.conditional.take(replica, topic, batch, header, conditions, row, done)
             self._check_order(call, replica, header)
             if header.attributes & LOG_APPEND_TIME:
                 row["log_append_time_ms"] = header.max_timestamp

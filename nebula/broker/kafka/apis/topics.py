@@ -26,6 +26,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.apis.config_guards import without_unset
 from nebula.broker.kafka.apis.configs import check_mirror_unchanged, topic_configs
 from nebula.broker.kafka.calls import elect_preferred_leaders
+from nebula.broker.kafka.conditions.moved_ids import note_partition_count
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import NO_ID
 from nebula.broker.kafka.quotas import ClientQuotas
@@ -41,6 +42,7 @@ from nebula.cluster.commands import AddPartitions, DeleteTopic, Reassign
 from nebula.cluster.mirrors import MIRROR
 from nebula.cluster.schedules import ONE_PARTITION
 from nebula.cluster.topics import COORDINATED, MAX_PARTITIONS, PartitionPlacement, Topic, preset_configs
+from nebula.levels import ELEVENTH
 from nebula.model import GroupID, NebulaError, NodeName
 from nebula.records.schedules import target_of
 from nebula.wire import bodies, errors
@@ -68,6 +70,7 @@ class TopicApi:
     topics: TopicCreation
     settings: NodeSettings
     turns: Turns
+    wall_ms: Callable[[], int]
 
     CREATED = Rows(
         "topics",
@@ -196,6 +199,8 @@ class TopicApi:
             command = self._plan_growth(wanted["name"], wanted["count"], wanted["assignments"], load)
             if not body["validate_only"]:
                 self.quotas.change(caller, "CreatePartitions", version, len(command.partitions))
+                if self.cluster.finalized(ELEVENTH) and (topic := self.cluster.topic(command.topic)) is not None:
+                    result_or_raise(await self.cluster.submit(note_partition_count(topic, self.wall_ms())))
                 await self.topics.create(command)
                 created[wanted["name"]] = wanted["count"]
 

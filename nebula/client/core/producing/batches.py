@@ -2,18 +2,21 @@
 
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from datetime import datetime
-from typing import TYPE_CHECKING, Any, NamedTuple, Protocol, TypedDict
+from typing import TYPE_CHECKING, Any, NamedTuple, NotRequired, Protocol, TypedDict, cast
 
 from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.loop import NEVER, Loop, Promise
+from nebula.client.core.producing.conditions import NO_TOPIC_ID, ConditionalRecord
 from nebula.client.core.records.building import Message, build, encoded, headers_of, size_of
 from nebula.client.core.values import LAST_TIME, RECENT_SECONDS, KeptTime, check_integer, check_text, time_ms
-from nebula.errors.client import ClientError, InvalidArgument, InvalidRecord, RecordTooLarge
+from nebula.errors.client import ClientError, Conflict, InvalidArgument, InvalidRecord, RecordTooLarge
 from nebula.model import TopicPartition
+from nebula.records.ids import CONFLICT, ELSEWHERE
 from nebula.records.record import PlainRecord
 
 if TYPE_CHECKING:
     from nebula.client.core.connections.connection import Connection
+    from nebula.wire import bodies
 
 
 @fields_in_help
@@ -24,6 +27,8 @@ class Published(TypedDict):
     """The number of its partition."""
     offset: int
     """The record's offset; -1 if the broker does not report it (acks=0)."""
+    duplicate: NotRequired[bool]
+    """Only for a record with an `id`: whether that was there already. The place is then that of the first record."""
 
 
 class Target(Protocol):
@@ -31,6 +36,8 @@ class Target(Protocol):
 
     def stored(self, index: Any, partition: int, offset: int, /) -> None: ...
     def failed(self, index: Any, error: ClientError, /) -> None: ...
+    def succeeded(self, index: Any, result: Any, /) -> None:
+        """Like `stored`, with the whole result of a `ConditionalRecord`."""
 
 
 class BatchTarget:
@@ -63,6 +70,9 @@ class Publication(Promise[Published]):
 
     def stored(self, _index: int, partition: int, offset: int) -> None:
         self.resolve({"partition": partition, "offset": offset})
+
+    def succeeded(self, _index: int, result: Published) -> None:
+        self.resolve(result)
 
     def failed(self, _index: int, error: ClientError) -> None:
         self.reject(error)
@@ -97,6 +107,9 @@ class Publications(Promise[list[Published]], BatchTarget):
                 results[index] = {"partition": partition, "offset": offset}
             self._remaining -= len(indices) - 1
             self._settled(indices[-1], results[indices[-1]])
+
+    def succeeded(self, index: int, result: Published) -> None:
+        self._settled(index, result)
 
     def failed(self, index: int, error: ClientError) -> None:
         self._error = self._error or error
@@ -203,7 +216,7 @@ class OutgoingBatch:
         """Split a batch that was too large into two."""
         middle, width = len(self.rows) // 2, self.width / 2
         first, second = (
-            OutgoingBatch(serial, self.created, self.deadline) for serial in (self.serial, self.serial + width)
+            type(self)(serial, self.created, self.deadline) for serial in (self.serial, self.serial + width)
         )
         first.rows, first.targets, first.size = self.rows[:middle], self.targets[:middle], self.size // 2
         second.rows, second.targets, second.size = self.rows[middle:], self.targets[middle:], self.size - self.size // 2
@@ -211,6 +224,59 @@ class OutgoingBatch:
         for half in (first, second):
             half.width, half.closed = width, True
         return first, second
+
+
+class ConditionalBatch(OutgoingBatch):
+    """A batch of `ConditionalRecord`s. Either none has a version, or all have one of the same topic, and a key of their
+    own. It is the only batch in flight for its partition, because only the response tells how many records it has."""
+
+    __slots__ = ("keys",)
+
+    def __init__(self, serial: float, now: float, deadline: float) -> None:
+        super().__init__(serial, now, deadline)
+        self.closed = True  # for ordinary records
+        self.keys: set[Any] | None = None
+        """The keys that have a version; None if no more records may be added."""
+
+    @property
+    def records(self) -> list[ConditionalRecord]:
+        return cast("list[ConditionalRecord]", self.rows)
+
+    def admits(self, record: ConditionalRecord) -> bool:
+        if self.keys is None or self.attempts:
+            return False
+        first, version = self.records[0].version, record.version
+        if first is None or version is None:
+            return first is version
+        return first.topic_id == version.topic_id and record[0] not in self.keys
+
+    def bytes(self, codec: int, transactional: bool = False) -> bytearray:
+        return build([row for each in self.records for row in each.group or (each[:],)], codec, self.producer)
+
+    def conditions(self) -> bodies.ProduceRequestConditions:
+        first = self.records[0].version
+        versions = [each.version.offset for each in self.records if each.version for _ in each.group or (each,)]
+        return {"by_id": True, "topic_id": first.topic_id if first else NO_TOPIC_ID, "versions": versions}
+
+    def report(self, tp: TopicPartition, base: int, outcomes: bodies.ProduceResponseOutcomes) -> None:
+        """Report the outcome of each record. Those that are stored begin at the offset `base`."""
+        offsets, elsewhere = outcomes["offsets"], iter(outcomes["elsewhere"])
+        at, next_new = 0, base
+        for record, target, index in zip(self.records, self.targets, self.indices, strict=False):
+            offset, count = offsets[at] if offsets else base + at, len(record.group) or 1
+            at += count
+            if offset == CONFLICT:
+                text = f"the key {record[0]!r:.100} in {tp} has changed since its version, or that is out of date"
+                target.failed(index, Conflict(text))
+                continue
+            result: Any = next(elsewhere) if offset == ELSEWHERE else {"partition": tp.partition, "offset": offset}
+            if record.id is not None:
+                result["duplicate"] = offset != next_new
+            if record.group:
+                result = [result | {"offset": each} for each in range(offset, offset + count)]
+            next_new += count if offset == next_new else 0
+            target.succeeded(index, result)
+        self.targets, self.indices = [], []
 
 
 class PartitionQueue:

@@ -11,6 +11,7 @@ from nebula.client.core.connections.cluster import Cluster, KnownTopic, error_wi
 from nebula.client.core.connections.connection import Connection
 from nebula.client.core.loop import NEVER, Alarm, Loop, Promise
 from nebula.client.core.producing.batches import (
+    ConditionalBatch,
     Outgoing,
     OutgoingBatch,
     OutgoingColumns,
@@ -24,6 +25,7 @@ from nebula.client.core.producing.batches import (
     outgoing_rows,
     topic_name,
 )
+from nebula.client.core.producing.conditions import ConditionalRecord, with_conditions
 from nebula.client.core.producing.routes import RecordGroup, Routes
 from nebula.client.core.producing.schedules import find_schedule_topic, is_schedule
 from nebula.client.core.producing.sender import Sender
@@ -33,6 +35,7 @@ from nebula.errors.client import (
     BufferFull,
     ClientClosed,
     ClientError,
+    Conflict,
     DeliveryTimeout,
     DeliveryUnknown,
     InvalidRecord,
@@ -90,10 +93,31 @@ class Producer:
     # The interface for callers.
 
     def prepared(
-        self, key: Any, value: Any, partition: Any = None, headers: Any = (), timestamp_ms: Any = None
+        self,
+        key: Any,
+        value: Any,
+        partition: Any = None,
+        headers: Any = (),
+        timestamp_ms: Any = None,
+        conditions: tuple[Any, Any] | None = None,
     ) -> Outgoing:
-        """A record, checked and encoded. May be called in any thread. :raises ClientError: it cannot be published."""
-        return outgoing(key, value, partition, headers, timestamp_ms, self._cluster.environment.wall_ms())
+        """A record, checked and encoded. May be called in any thread.
+
+        :param conditions: its ID and its version.
+        :raises ClientError: it cannot be published.
+        """
+        row = outgoing(key, value, partition, headers, timestamp_ms, self._cluster.environment.wall_ms())
+        if conditions is None:
+            return row
+        self.check_conditions()
+        return with_conditions(row, *conditions)
+
+    def check_conditions(self) -> None:
+        """:raises InvalidRecord: with its settings, this producer cannot publish with IDs and versions."""
+        if self.transactions is not None:
+            raise InvalidRecord("a record in a transaction can have neither an ID nor if_version")
+        if not self._settings.acks:
+            raise InvalidRecord("a record with an ID or if_version needs a response, which acks=0 does not get")
 
     def prepared_rows(self, records: Iterable[Any], partition: Any = None) -> list[Outgoing | ClientError]:
         """Records, each as (key, value) and more, or the error of each that cannot be published.
@@ -369,6 +393,9 @@ class Producer:
             self._defer_routing(topic, UnroutedRecord(row, target, index))
             return None
         try:
+            if row[0].__class__ is ConditionalRecord:
+                self._put_conditional(known, row[0], row[1], partition, target, index)
+                return None
             queue = self.routes.topic(topic).queue_for(known, row[0][0], partition, self._settings.batch_bytes)
         except ClientError:
             self._release(row[1])
@@ -378,20 +405,40 @@ class Producer:
     def _put(self, queue: PartitionQueue, row: Any, size: int, target: Target, index: int) -> OutgoingBatch:
         waiting = queue.waiting
         if not waiting or waiting[-1].closed or waiting[-1].size + size > self._settings.batch_bytes:
-            if waiting:
-                waiting[-1].closed = True
-            now = self._loop.now
-            deadline = now + self._settings.delivery_timeout
-            if deadline < queue.expires_at:
-                queue.expires_at = deadline
-            queue.serial += 1
-            queue.topic_id = self._cluster.metadata.topic_id(queue.tp.topic)
-            waiting.append(OutgoingBatch(queue.serial, now, deadline))
-            self._busy[queue] = None
+            self._begin_batch(queue, OutgoingBatch)
         batch = waiting[-1]
         batch.add(row, size, target, index)
         if len(batch.rows) == 1 or batch.size >= self._settings.batch_bytes:
             self.pump_soon()
+        return batch
+
+    def _put_conditional(
+        self, known: KnownTopic, record: ConditionalRecord, size: int, partition: int | None, target: Target, index: int
+    ) -> None:
+        if record.version is not None and record.version.partition >= len(known.leaders):
+            raise Conflict(f"{known.name} has no partition {partition}, so the version is of another topic")
+        limit, key = self._settings.batch_bytes, record.id if record[0] is None else record[0]
+        queue = self.routes.topic(known.name).queue_for(known, key, partition, limit)
+        batch = queue.waiting[-1] if queue.waiting else None
+        if not (isinstance(batch, ConditionalBatch) and batch.size + size <= limit and batch.admits(record)):
+            batch = self._begin_batch(queue, ConditionalBatch)
+            batch.keys = set()
+            self.pump_soon()
+        batch.add(record, size, target, index)
+        if record.version is not None and batch.keys is not None:
+            batch.keys.add(record[0])
+
+    def _begin_batch[T: OutgoingBatch](self, queue: PartitionQueue, kind: type[T]) -> T:
+        if queue.waiting:
+            queue.waiting[-1].closed = True
+        now = self._loop.now
+        deadline = now + self._settings.delivery_timeout
+        if deadline < queue.expires_at:
+            queue.expires_at = deadline
+        queue.serial += 1
+        queue.topic_id = self._cluster.metadata.topic_id(queue.tp.topic)
+        queue.waiting.append(batch := kind(queue.serial, now, deadline))
+        self._busy[queue] = None
         return batch
 
     def _defer_routing(self, topic: str, pending: UnroutedRecord) -> None:

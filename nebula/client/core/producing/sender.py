@@ -9,7 +9,7 @@ from nebula.client.core.connections.apis import INIT_PRODUCER_ID, METADATA, PROD
 from nebula.client.core.connections.cluster import Cluster, pause
 from nebula.client.core.connections.connection import Connection, NodeResponse
 from nebula.client.core.connections.network import Address
-from nebula.client.core.producing.batches import OutgoingBatch, PartitionQueue
+from nebula.client.core.producing.batches import ConditionalBatch, OutgoingBatch, PartitionQueue
 from nebula.client.core.producing.transactions import OVER
 from nebula.client.core.settings import CODECS
 from nebula.errors.client import (
@@ -20,9 +20,11 @@ from nebula.errors.client import (
     InvalidRecord,
     NodeSilent,
     NoSuchTopic,
+    UnsupportedByBroker,
     from_kafka,
 )
 from nebula.errors.words import format_count
+from nebula.levels import ELEVENTH
 from nebula.model import NebulaError
 from nebula.records.compression import GZIP, ZSTD
 from nebula.records.letters import failure_of
@@ -117,6 +119,8 @@ class Sender:
         batch, ready_at = self._next(queue, now, flushing)
         if batch is None:
             return min(wake, ready_at)
+        if queue.sent and ConditionalBatch in (batch.__class__, queue.sent[0].__class__):
+            return wake
         connection = self._leader(queue)
         if connection is None and self._numbered and self._transactions is None and self._identity.given is None:
             self._identity.ask()  # while the connection is being made
@@ -124,6 +128,9 @@ class Sender:
             return wake
         if connection.muted_until > now:
             return min(wake, connection.muted_until)
+        if batch.__class__ is ConditionalBatch and connection.supported_level < ELEVENTH:
+            self._refuse_conditions(queue, batch, connection)
+            return wake
         plan = self._plans.get(connection)
         if plan is None:
             if connection.in_flight >= self._window:
@@ -133,6 +140,22 @@ class Sender:
         if self._number(queue, batch):
             self._plans.setdefault(connection, []).append((queue, batch))
         return wake
+
+    def _refuse_conditions(self, queue: PartitionQueue, batch: OutgoingBatch, connection: Connection) -> None:
+        """Fail a batch whose conditions the broker would ignore.
+        A new connection is tried first, because a node reports no level until it has found its cluster."""
+        if isinstance(batch.error, UnsupportedByBroker):
+            (queue.again if batch in queue.again else queue.waiting).remove(batch)
+            queue.sent.append(batch)
+            self._give_up(queue, batch, batch.error)
+        elif connection.in_flight or connection in self._plans:
+            return
+        else:
+            batch.error = UnsupportedByBroker(
+                f"IDs and if_version need Nebula 0.9.0, which {connection.address} is not"
+            )
+            connection.close()
+        self._owner.pump_soon()
 
     def _next(self, queue: PartitionQueue, now: float, flushing: bool) -> tuple[OutgoingBatch | None, float]:
         """The next batch to send; or None, and when the first waiting one has lingered long enough."""
@@ -152,7 +175,7 @@ class Sender:
         """Give the batch its sequence number. False: not possible yet; the producer is pumped when it is."""
         if self._transactions is not None:
             return self._transactions.number(queue, batch)
-        if not self._numbered or batch.producer[0] >= 0:
+        if not (self._numbered or batch.__class__ is ConditionalBatch) or batch.producer[0] >= 0:
             return True
         if queue.broken:
             if any(other.producer[0] >= 0 for other in (*queue.sent, *queue.again)):
@@ -282,7 +305,10 @@ class Sender:
                     queue.node, name = connection, queue.tp.topic
                     if name not in topics:
                         topics[name] = {"name": name, "partition_data": []}
-                    topics[name]["partition_data"].append({"index": queue.tp.partition, "records": records})
+                    part: bodies.ProduceRequestPartitionData = {"index": queue.tp.partition, "records": records}
+                    if isinstance(batch, ConditionalBatch):
+                        part["conditions"] = batch.conditions()
+                    topics[name]["partition_data"].append(part)
                     sent.append((queue, batch))
             if sent:
                 self._request(connection, sent, [*topics.values()])
@@ -370,6 +396,8 @@ class Sender:
         self, queue: PartitionQueue, batch: OutgoingBatch, row: bodies.ProduceResponsePartitionResponses | None
     ) -> None:
         code = row["error_code"] if row is not None else errors.UNKNOWN_SERVER_ERROR
+        if row is not None and not code and isinstance(batch, ConditionalBatch):
+            return self._on_outcomes(queue, batch, row)
         if row is not None and code in (errors.NONE, DUPLICATE_SEQUENCE):
             queue.sent.remove(batch)
             queue.pause_until = 0.0
@@ -382,6 +410,13 @@ class Sender:
             queue.put_back(batch)  # it fails when the reason is known
         elif code in SEQUENCE_ERRORS and self._transactions is None:
             self._on_sequence_gap(queue, batch, error)
+        elif isinstance(batch, ConditionalBatch) and not error.retriable:
+            # With new sequence numbers, the records of an earlier attempt would count as somebody else's.
+            is_of_some = code == errors.MESSAGE_TOO_LARGE or (row or {}).get("record_errors")
+            if is_of_some and batch.is_divisible and not batch.doubt:
+                self._split(queue, batch)
+            else:
+                self._give_up(queue, batch, error)
         elif code == errors.MESSAGE_TOO_LARGE and batch.is_divisible:
             self._split(queue, batch)
         elif code == errors.MESSAGE_TOO_LARGE and (codec := self._next_codec(batch)):
@@ -400,6 +435,20 @@ class Sender:
             self._retry(queue, batch, error, hinted)
         else:
             self._give_up(queue, batch, error)
+
+    def _on_outcomes(
+        self, queue: PartitionQueue, batch: ConditionalBatch, row: bodies.ProduceResponsePartitionResponses
+    ) -> None:
+        """Settle a batch with conditions. Only its stored records have used sequence numbers."""
+        if (outcomes := row.get("outcomes")) is None:
+            text = f"the leader of {queue.tp} has stored the records without checking their IDs and versions"
+            return self._give_up(queue, batch, UnsupportedByBroker(text))
+        queue.sent.remove(batch)
+        queue.pause_until, queue.sequence = 0.0, (batch.producer[2] + outcomes["stored"]) % SEQUENCES
+        if batch.doubt and not outcomes["stored"]:  # a delayed attempt must not pass for the next batch
+            queue.break_chain()
+        batch.report(queue.tp, row["base_offset"], outcomes)
+        self._owner.settle(batch, None)
 
     def _next_codec(self, batch: OutgoingBatch) -> int:
         """The next of `COPY_CODECS` for a batch of one record; 0 if none is left, or the record is not a copy."""

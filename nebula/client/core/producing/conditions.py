@@ -1,0 +1,85 @@
+"""Records with an ID or a version, which a leader stores only if its log allows it."""
+
+from collections.abc import Iterable, Sequence
+from typing import TYPE_CHECKING, Any
+
+from nebula.client.core.producing.versions import Version
+from nebula.client.core.records.building import encoded, size_of
+from nebula.errors.client import ClientError, InvalidRecord
+from nebula.records.ids import ID_HEADER, MAX_ID_BYTES
+from nebula.records.record import PlainRecord
+
+if TYPE_CHECKING:
+    from nebula.client.core.producing.batches import Outgoing
+
+NO_TOPIC_ID = bytes(16)
+
+
+class ConditionalRecord(PlainRecord):
+    """A record with conditions. It takes one place in a batch, even if it stands for several records."""
+
+    id: bytes | None = None
+    version: Version | None = None
+    group: Sequence[PlainRecord] = ()
+    """If not empty, the records that are stored together, and whose result is a list."""
+
+
+def with_conditions(row: Outgoing, record_id: Any, version: Any) -> Outgoing:
+    """A record with an ID or a version, each of which may be None. :raises InvalidRecord: one of them is invalid."""
+    (key, value, headers, timestamp_ms), size, partition = row
+    if headers:  # the ID of a record from which the headers were copied must not make this one a duplicate
+        headers = tuple(pair for pair in headers if pair[0] != ID_HEADER)
+    if record_id is not None:
+        record_id = encoded(str(record_id) if type(record_id) is int else record_id, "record ID")
+        if not 0 < len(record_id) <= MAX_ID_BYTES:
+            raise InvalidRecord(f"an ID must have 1 to {MAX_ID_BYTES:,} bytes, and this one has {len(record_id):,}")
+        headers = (*headers, (ID_HEADER, record_id))
+        size = size_of(key, value, headers)
+    record = ConditionalRecord((key, value, headers, timestamp_ms))
+    record.id = record_id
+    if version is not None:
+        _check_version(version, key, partition)
+        record.version, partition = version, version.partition
+    return record, size, partition
+
+
+def _check_version(version: Any, key: bytes | None, partition: int | None) -> None:
+    match version:
+        case Version(bytes(topic_id), int(index), int(offset)) if (
+            len(topic_id) == len(NO_TOPIC_ID) and 0 <= index < 1 << 31 and 0 <= offset < 1 << 63
+        ):
+            if key is None:
+                raise InvalidRecord("a record with if_version needs a key")
+            if partition not in (None, index):
+                raise InvalidRecord(f"the record is for partition {partition}, but its version for partition {index}")
+        case _:
+            raise InvalidRecord(f"if_version is {version!r:.100}; it should be a valid Version, as a view gives it")
+
+
+def with_ids(rows: Sequence[Outgoing | ClientError], ids: Any) -> list[Outgoing | ClientError]:
+    """Records with an ID each. An invalid one is replaced by its error. :raises InvalidRecord: the numbers differ."""
+    given = list(ids) if isinstance(ids, Iterable) and not isinstance(ids, str | bytes | set | frozenset) else None
+    if given is None or len(given) != len(rows):
+        raise InvalidRecord(f"ids should be a list with one ID for each record, {len(rows):,} in all")
+    result: list[Outgoing | ClientError] = []
+    for number, (row, record_id) in enumerate(zip(rows, given, strict=True)):
+        try:
+            result.append(with_conditions(row, record_id, None) if isinstance(row, tuple) else row)
+        except ClientError as error:
+            result.append(type(error)(f"record {number}: {error.text}"))
+    return result
+
+
+def as_group(rows: Sequence[Outgoing | ClientError], version: Any) -> Outgoing:
+    """Records of one key as one, which is stored whole or not at all. :raises ClientError: one of them is invalid."""
+    members = []
+    for row in rows:
+        if not isinstance(row, tuple):
+            raise row
+        members.append(with_conditions(row, None, version))
+    first, _size, partition = members[0]
+    if any(record[0] != first[0] for record, _size, _partition in members):
+        raise InvalidRecord("all records with one if_version must have the same key")
+    assert isinstance(first, ConditionalRecord)
+    first.group = [record[:] for record, _size, _partition in members]
+    return first, sum(size for _record, size, _partition in members), partition

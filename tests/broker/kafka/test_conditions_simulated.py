@@ -1,0 +1,130 @@
+"""IDs and versions with concurrent senders, lost responses, kills and failovers, judged by their history."""
+
+from collections import Counter, defaultdict
+from unittest.mock import patch
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.client import Conflict, Version
+from nebula.client.core.producing.sender import Sender
+from nebula.errors import ConnectionLost, DeliveryError
+from tests.support.simulator.cluster.scene import Scene
+from tests.support.simulator.cluster.users import User
+
+TIER = "quick"
+SEEDS = range(1, 4)
+TOPIC = "events"
+
+
+def losing_responses(rng):
+    """Let producers lose one in seven responses."""
+    answered = Sender._answered
+
+    def lose_some(sender, plan, promise):
+        if rng.random() < 1 / 7:
+            promise = sender._loop.promise()
+            promise.reject(ConnectionLost("the response was lost"))
+        answered(sender, plan, promise)
+
+    return patch.object(Sender, "_answered", lose_some)
+
+
+class ConditionSceneTests(SynchronousTestCase):
+    def play(self, seed, send):
+        """Let four users call `send` while leaders are killed. Return the log, and each value's offset or error."""
+        outcomes = {}
+        with Scene(seed) as scene:
+            scene.do(scene.admin.create_topic(TOPIC, 1, 3))
+            users, is_over = [User(scene, f"user{number}") for number in range(4)], []
+
+            async def work(user):
+                await user.client.publish(TOPIC, "other", "ordinary")
+                turn = 0
+                while not is_over:
+                    turn += 1
+                    ordinary = user.client.publish(TOPIC, "other", "ordinary") if user.name == "user0" else None
+                    for value, pending in send(scene, user, f"{user.name}-{turn}"):
+                        try:
+                            outcomes[value] = await pending
+                        except (Conflict, DeliveryError) as error:
+                            outcomes[value] = error
+                    if ordinary is not None:
+                        await ordinary
+                    await user.pause(scene.rng.random() * 0.1)
+
+            def leader():
+                nodes = (each for each in scene.members.values() if each.node is not None)
+                return next((each for each in nodes if self.leads(each.node)), None)
+
+            async def read():
+                return [record async for record in await scene.admin.consume(TOPIC, until_end=True)]
+
+            with losing_responses(scene.rng):
+                for user in users:
+                    user.begin(work(user))
+                for fault in "kill", "cut_power", "kill":
+                    scene.run_for(1 + scene.rng.random())
+                    scene.wait("a node leads", leader)
+                    getattr(leader(), fault)()
+                    scene.run_for(2)
+                scene.run_for(2)
+                is_over.append(True)
+                scene.wait("the users are done", lambda: not any(user.works for user in users))
+            (log,) = scene.do(read())
+        self.assertEqual([record.offset for record in log], list(range(len(log))))
+        return [record for record in log if record.key != b"other"], outcomes
+
+    def leads(self, node):
+        replica = node.replicas.by_name.get((TOPIC, 0))
+        return replica is not None and replica.serving
+
+    def test_each_id_once(self):
+        """If this failed, a race, a lost response or a failover would store an ID twice, or misreport its place."""
+        for seed in SEEDS:
+            ids = {}
+
+            def send(scene, user, name, ids=ids):
+                for number in range(scene.rng.choice([1, 4])):
+                    value = f"{name}-{number}"
+                    ids[value] = str(scene.rng.randint(max(0, len(ids) // 2 - 40), len(ids) // 2 + 3))
+                    yield value, user.client.publish(TOPIC, "k", value, id=ids[value])
+
+            log, outcomes = self.play(seed, lambda *call, send=send: list(send(*call)))
+            stored = {ids[record.text()]: record for record in log}
+            self.assertEqual(len(stored), len(log))
+            for value, outcome in outcomes.items():
+                first = stored[ids[value]]
+                self.assertEqual(outcome, {"partition": 0, "offset": first.offset, "duplicate": first.text() != value})
+            self.assertGreater(min(len(log), len(outcomes) - len(log)), 50)
+
+    def test_one_winner_for_each_version(self):
+        """If this failed, two appends would win with one version, or one would conflict with its own write."""
+        for seed in SEEDS:
+            versions, known = {}, defaultdict(int)
+
+            def send(scene, user, name, versions=versions, known=known):
+                topic_id, calls = user.client._core.cluster.metadata.topic_id(TOPIC), []
+
+                def learn(results, key):
+                    known[key] = max(known[key], results[-1]["offset"] + 1)
+                    return results
+
+                for key in scene.rng.sample("abcd", 2):
+                    versions[value := f"{name}-{key}"] = known[key]
+                    events, version = [(key, value)] * scene.rng.choice([1, 3]), Version(topic_id, 0, known[key])
+                    pending = user.client.publish_many(TOPIC, events, if_version=version)
+                    calls.append((value, pending.addCallback(learn, key)))
+                return calls
+
+            log, outcomes = self.play(seed, send)
+            offsets, last = defaultdict(list), defaultdict(lambda: -1)
+            for record in log:
+                if record.text() not in offsets:
+                    self.assertLess(last[record.key], versions[record.text()])
+                offsets[record.text()].append(record.offset)
+                last[record.key] = record.offset
+            for value, outcome in outcomes.items():
+                reported = [] if isinstance(outcome, Conflict) else [each["offset"] for each in outcome]
+                self.assertEqual(offsets[value], reported, value)
+            counts = Counter(map(type, outcomes.values()))
+            self.assertGreater(min(counts[list], counts[Conflict]), 20)
