@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nebula.cli.output import format_count
+from nebula.cli.record_ids import FindID
 from nebula.cli.record_lines import NumberedRecords
 from nebula.client.core.producing.batches import MAX_RECORD, MIN_UNAMBIGUOUS_MS
 from nebula.client.core.records.building import size_of
@@ -93,11 +94,18 @@ class RecordImport:
     """Publishes records in order. After an error, it reports the line number and the number of stored records."""
 
     def __init__(
-        self, client: NebulaClient, topic: str, partition: int | None, by_key: bool, compression: str | None = None
+        self,
+        client: NebulaClient,
+        topic: str,
+        partition: int | None,
+        by_key: bool,
+        compression: str | None = None,
+        find_id: FindID | None = None,
     ) -> None:
         """:param by_key: ignore the partitions that the records name. So does a `partition`."""
         self._client, self._topic, self._partition = client, topic, partition
         self._keeps_partitions = partition is None and not by_key
+        self._find_id, self.duplicates = find_id, 0
         self.is_new_topic = False
         self._partition_count = 0
         """0 if the topic does not exist yet, or may not be described."""
@@ -130,6 +138,8 @@ class RecordImport:
                     key, value, headers, timestamp_ms, partition, _fields = record
                     try:
                         size += check(record)
+                        if self._find_id is not None:
+                            self._find_id(number, headers)
                         if partition is not None and partition >= self._needed_partitions:
                             self._need_partition(partition)
                     except ValueError as error:
@@ -170,12 +180,14 @@ class RecordImport:
             (key, value, headers, KeptTime(ms) if ms and ms < MIN_UNAMBIGUOUS_MS else ms, partition if keeps else None)
             for _number, key, value, headers, ms, partition in batch
         ]
+        ids = None if self._find_id is None else [self._find_id(each[0], each[3]) for each in batch]
         try:
-            self.last_result = self._client.publish_many(self._topic, rows, partition=self._partition)[-1]
+            results = self._client.publish_many(self._topic, rows, partition=self._partition, ids=ids)
         except ClientError as error:
             self._report(batch, error.results or [error] * len(rows))
             raise
-        self.count += len(rows)
+        self.count, self.last_result = self.count + len(rows), results[-1]
+        self.duplicates += sum(each["duplicate"] for each in results) if ids else 0
 
     def _create_partitions(self) -> None:
         """Give a topic that begins with these records the partitions that they name."""

@@ -14,6 +14,7 @@ from nebula.cli.arguments import parse_header, unescape
 from nebula.cli.cluster import BrokerList, brokers_option, connect, parse_partition
 from nebula.cli.csv_records import csv_records
 from nebula.cli.output import format_count, progress
+from nebula.cli.record_ids import id_finder
 from nebula.cli.record_lines import (
     NumberedRecords,
     argument_bytes,
@@ -74,6 +75,14 @@ class RecordsFile(click.File):
     "-p", "--partition", type=click.IntRange(0, (1 << 31) - 1), help="Publish to this partition, regardless of the key."
 )
 @click.option("-H", "--header", "headers", multiple=True, metavar="NAME=VALUE", help="Add this header to every record.")
+@click.option(
+    "--id",
+    "common_id",
+    metavar="ID",
+    help="Store the input once, even if the command is repeated. "
+    "A single -m gets this ID, and otherwise each record gets ID/LINE_NUMBER.",
+)
+@click.option("--id-header", metavar="NAME", help="Store each record once, by the ID in its header NAME.")
 @click.option("-z", "--compression", type=click.Choice(["gzip", "snappy", "lz4", "zstd"]), help="Compress the records.")
 @click.option(
     "-Z",
@@ -96,6 +105,8 @@ def produce(
     key: str | None,
     partition: int | None,
     headers: tuple[str, ...],
+    common_id: str | None,
+    id_header: str | None,
     compression: str | None,
     null: bool,
     by_key: bool,
@@ -115,6 +126,7 @@ def produce(
         raise click.UsageError("with -J, each line defines its whole record: omit -K, -k, -H and -Z")
     if whole_rows and not as_csv:
         raise click.UsageError("--whole-rows applies to CSV files: add --csv")
+    find_id = id_finder(common_id, id_header, len(messages) == 1)
     delimiter = argument_bytes(unescape(key_delimiter)) if key_delimiter else None
     fixed_key, pairs = None if key is None else argument_bytes(key), list(map(parse_header, headers))
     notify = cache(partial(click.echo, err=True))  # a file is read twice
@@ -136,7 +148,7 @@ def produce(
 
     with connect(brokers, compression=compression) as client:
         topic, partition = parse_partition(client, topic, partition)
-        importer = RecordImport(client, topic, partition, by_key, compression)
+        importer = RecordImport(client, topic, partition, by_key, compression, find_id)
         if messages:
             for batch in list(importer.batches(records(map(argument_bytes, messages)))):
                 importer.publish(batch)
@@ -145,8 +157,14 @@ def produce(
         else:
             for batch in importer.batches(records(lines_of(file)), partial(would_wait, file)):
                 importer.publish(batch)
+    _report(importer, topic, notify)
+
+
+def _report(importer: RecordImport, topic: str, notify: Callable[[str], object]) -> None:
     where = " (partition {partition}, offset {offset})".format(**importer.last_result) if importer.count == 1 else ""
     notify(f"{format_count(importer.count, 'record')} published to {topic}{where}")
+    if importer.duplicates:
+        notify(f"{importer.duplicates:,} of them had a known ID, so nothing was stored again")
     if importer.is_new_topic and importer.count:
         notify(f"the topic {topic} did not exist, and was created")
 

@@ -14,6 +14,7 @@ from nebula.broker.settings import WORDS
 from nebula.cluster.configs import effective_config
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.records.batch import HEADER_SIZE
+from nebula.records.ids import ID_HEADER, MAX_ID_BYTES, numbered_id
 from nebula.records.lines import BASE64, MAX_HEADERS, RecordLine, parse_line, unknown_fields
 from nebula.records.partitioner import partition_of
 from nebula.records.record import HeaderPair, PlainRecord, build_batch
@@ -23,6 +24,8 @@ MAX_RECORDS = 50_000
 MAX_TOTAL_BYTES = 16 << 20
 """Size of all records of a request.
 It can exceed the body's, because a key or header in the URL is repeated for each record."""
+MAX_REQUEST_ID_BYTES = MAX_ID_BYTES - 24
+"""This leaves room for the number of a line."""
 LINE_TYPES = frozenset(
     f"application/{prefix}{name}" for prefix in ("", "x-") for name in ("ndjson", "jsonl", "jsonlines")
 )
@@ -51,6 +54,8 @@ class PostedBody(NamedTuple):
     records: list[PostedRecord]
     has_lines: bool
     notices: Sequence[str] = ()
+    id: bytes | None = None
+    """The ID of the request. Each record has it in a header, followed by its number if the body has lines."""
 
 
 @dataclass(slots=True)
@@ -154,6 +159,36 @@ def posted_records(call: HttpCall, now_ms: int) -> PostedBody:
         )
         records.append(record)
     return PostedBody(records, True, notices)
+
+
+def request_id(call: HttpCall) -> bytes | None:
+    """The content of the header that `id_header` names, or else of Idempotency-Key.
+
+    :raises RecordRequestRefused: it is not valid, or the header that is named is missing.
+    """
+    name = call.query.get("id_header", ["Idempotency-Key"])[-1]
+    if name.lower() in CREDENTIALS:
+        raise RecordRequestRefused(400, f"The header {name} holds credentials, and cannot be an ID.")
+    found = {value for each, value in call.raw_headers if each == name.lower()}
+    if not found and "id_header" not in call.query:
+        return None
+    if len(found) != 1 or not 0 < len(content := found.pop()) <= MAX_REQUEST_ID_BYTES:
+        text = f"The request needs one header {name[:100]} with its ID, of 1 to {MAX_REQUEST_ID_BYTES:,} bytes."
+        raise RecordRequestRefused(400, text)
+    return content
+
+
+def identified_records(call: HttpCall, now_ms: int) -> PostedBody:
+    """Like `posted_records`, with the request's ID if it has one."""
+    posted, common = posted_records(call, now_ms), request_id(call)
+    if common is None:
+        return posted
+    records = []
+    for number, record in enumerate(posted.records, 1):
+        others = (pair for pair in record.headers if pair[0] != ID_HEADER)
+        own = numbered_id(common, number) if posted.has_lines else common
+        records.append(record._replace(headers=(*others, (ID_HEADER, own))))
+    return posted._replace(records=records, id=common)
 
 
 def _lines(body: bytes) -> Iterator[RecordLine]:

@@ -14,6 +14,7 @@ from nebula.broker.http.rest.posted import (
     checked_partition,
     is_slow_to_read,
     posted_records,
+    request_id,
     whole_number,
 )
 from nebula.broker.http.rest.records import PUBLISH_PARAMETERS, HttpRecords, check_parameters
@@ -130,6 +131,8 @@ def _posted_schedules(
     call: HttpCall, due_ms: int, rule: RecurrenceRule | None, now_ms: int
 ) -> tuple[PostedBody, list[str], int]:
     """The records of a request as schedules, their IDs, and the highest partition that they name."""
+    if request_id(call) is not None:
+        raise RecordRequestRefused(400, "A schedule cannot have an Idempotency-Key. Name it with the parameter id.")
     posted = posted_records(call, -1)
     if "id" in call.query and len(posted.records) != 1:
         raise RecordRequestRefused(400, "id names one schedule. Omit it, or send one record.")
