@@ -276,6 +276,17 @@ class ProblemKind(StrEnum):
         ),
         affects_status=False,
     )
+    ID_WINDOW = ProblemDefinition(
+        "id_window",
+        "A partition forgets [IDs](events.md#the-window) early, or a node lacks memory for them",
+        ProblemAlert(
+            "NebulaIdWindowShort",
+            "10m",
+            "warning",
+            "{{ $labels.about }} cannot keep the IDs of its whole window. Run `nebula doctor`.",
+        ),
+        affects_status=False,
+    )
     GROUP_MEMORY = ProblemDefinition(
         "group_memory",
         "A node's groups use half of their [memory limit](groups.md#offset-expiration)",

@@ -13,6 +13,7 @@ from nebula.broker.health.fitness.service import NodeFitness
 from nebula.broker.health.monitoring.calls import get_high_watermarks, read_wall_clock
 from nebula.broker.health.monitoring.health import Health, led_high_watermarks
 from nebula.broker.health.monitoring.health_checks import HealthChecks
+from nebula.broker.health.monitoring.id_windows import id_window_problems
 from nebula.broker.health.monitoring.observer import Observer
 from nebula.broker.health.monitoring.types import ReadinessReport
 from nebula.broker.health.problems import HealthProblem
@@ -66,7 +67,7 @@ class MonitoringService(NodeService):
             turns=stall_profiler,
             certificates=lambda: listeners.own_certificates,
             room=lambda: (data.disk.free(data.path), data.disk.size(data.path)),
-            others=problem_sources,
+            others=lambda: [*problem_sources(), lambda: id_window_problems(broker.id_tables, view.me.node)],
             unfit=fitness.faults,
         )
         self.health = Health(
