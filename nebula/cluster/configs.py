@@ -173,7 +173,7 @@ nebula.retention.consumed boolean|long default=false fast_path=true broker=nebul
   and is the minimum age of the deleted records in milliseconds.
 nebula.id.window.ms long default=86400000 low=1 fast_path=true since=11
   For how long after a record's arrival another one with its ID is not stored, at least.
-nebula.id.window.records int default=500000 low=1 high=10000000 fast_path=true since=11
+nebula.id.window.records int default=250000 low=1 high=10000000 fast_path=true since=11
   Maximum number of a partition's latest records, with or without an ID, whose IDs it remembers. Each ID takes 30 bytes of the leader's memory,
   and a new leader reads these records before it accepts one with an ID.
 nebula.id.former.partitions list default= fast_path=true since=11

@@ -11,5 +11,5 @@ of another. `retries` is the format of a queue's waiting retries, and `committed
 `committed_progress` records which of a group's records are finished, and `group_resets` preserves that through a reset.
 `resends` records which dead letters were resent. `job_selection` selects jobs by their IDs or errors. `celery_topics`
 has the configs of the Celery transport's topics. `batch_memory` limits the size of a batch by the memory.
-`aborted` finds the batches of aborted transactions.
+`aborted` finds the batches of aborted transactions. `ids` has the header with a record's ID.
 """

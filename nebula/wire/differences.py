@@ -40,6 +40,9 @@ DIFFERENCES = (
             "`acks=1` waits for the quorum too.", "No acknowledged record is lost."),
         Row("`min.insync.replicas` can be below a majority.",
             "Values below the quorum have no effect.", "A commit needs a quorum."),
+        Row("An append has no conditions.",
+            "The Python client can ask for [a new ID, or an unchanged key](events.md), in a tagged field of Produce.",
+            "Applications need no database for that."),
     )),
     Difference("replication", "Replication",
                "Fetch ListOffsets ElectLeaders DescribeQuorum AlterPartitionReassignments", (

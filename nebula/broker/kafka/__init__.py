@@ -16,6 +16,7 @@ of a class in `apis` or `shares`, and receives a `Caller`. Handlers raise except
 - `reference`: generates the manual's tables of APIs and ACLs.
 - `fetch_sessions`: the partitions that consumers fetch. `fetch_handover`: moves fetches to the fast path and back.
 - `partition_servers`: which replica may serve which request. `long_poll`: requests that wait for records.
+- `conditions`: appends that depend on a record's ID, or on its key's version.
 - `leader_hints`: names the new leaders in a produce response.
 - `pattern_topics`: regular-expression subscriptions.
 - `publish`: publishing from within the process.

@@ -1,18 +1,21 @@
 """Records with an ID or a version, which a leader stores only if its log allows it."""
 
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
+from nebula.client.core.producing.batches import Outgoing, OutgoingBatch
 from nebula.client.core.producing.versions import Version
-from nebula.client.core.records.building import encoded, size_of
-from nebula.errors.client import ClientError, InvalidRecord
-from nebula.records.ids import ID_HEADER, MAX_ID_BYTES
+from nebula.client.core.records.building import build, encoded, size_of
+from nebula.errors.client import ClientError, Conflict, InvalidRecord
+from nebula.model import TopicPartition
+from nebula.records.ids import CONFLICT, ELSEWHERE, ID_HEADER, MAX_ID_BYTES
 from nebula.records.record import PlainRecord
 
 if TYPE_CHECKING:
-    from nebula.client.core.producing.batches import Outgoing
+    from nebula.wire import bodies
 
 NO_TOPIC_ID = bytes(16)
+ID_HEADER_BYTES = size_of(None, None, [(ID_HEADER, b"")]) - size_of(None, None, ())
 
 
 class ConditionalRecord(PlainRecord):
@@ -22,6 +25,59 @@ class ConditionalRecord(PlainRecord):
     version: Version | None = None
     group: Sequence[PlainRecord] = ()
     """If not empty, the records that are stored together, and whose result is a list."""
+
+
+class ConditionalBatch(OutgoingBatch):
+    """A batch of `ConditionalRecord`s. Either none has a version, or all have one of the same topic, and a key of their
+    own. It is the only batch in flight for its partition, because only the response tells how many records it has."""
+
+    __slots__ = ("keys",)
+
+    def __init__(self, serial: float, now: float, deadline: float) -> None:
+        super().__init__(serial, now, deadline)
+        self.closed = True  # for ordinary records
+        self.keys: set[Any] | None = None
+        """The keys that have a version; None if no more records may be added."""
+
+    @property
+    def records(self) -> list[ConditionalRecord]:
+        return cast("list[ConditionalRecord]", self.rows)
+
+    def admits(self, record: ConditionalRecord) -> bool:
+        if self.keys is None or self.attempts:
+            return False
+        first, version = self.records[0].version, record.version
+        if first is None or version is None:
+            return first is version
+        return first.topic_id == version.topic_id and record[0] not in self.keys
+
+    def bytes(self, codec: int, transactional: bool = False) -> bytearray:
+        return build([row for each in self.records for row in each.group or (each[:],)], codec, self.producer)
+
+    def conditions(self) -> bodies.ProduceRequestConditions:
+        first = self.records[0].version
+        versions = [each.version.offset for each in self.records if each.version for _ in each.group or (each,)]
+        return {"by_id": True, "topic_id": first.topic_id if first else NO_TOPIC_ID, "versions": versions}
+
+    def report(self, tp: TopicPartition, base: int, outcomes: bodies.ProduceResponseOutcomes) -> None:
+        """Report the outcome of each record. Those that are stored begin at the offset `base`."""
+        offsets, elsewhere = outcomes["offsets"], iter(outcomes["elsewhere"])
+        at, next_new = 0, base
+        for record, target, index in zip(self.records, self.targets, self.indices, strict=False):
+            offset, count = offsets[at] if offsets else base + at, len(record.group) or 1
+            at += count
+            if offset == CONFLICT:
+                text = f"the key {record[0]!r:.100} in {tp} has changed since its version, or that is out of date"
+                target.failed(index, Conflict(text))
+                continue
+            result: Any = next(elsewhere) if offset == ELSEWHERE else {"partition": tp.partition, "offset": offset}
+            if record.id is not None:
+                result["duplicate"] = offset != next_new
+            if record.group:
+                result = [result | {"offset": each} for each in range(offset, offset + count)]
+            next_new += count if offset == next_new else 0
+            target.succeeded(index, result)
+        self.targets, self.indices = [], []
 
 
 def with_conditions(row: Outgoing, record_id: Any, version: Any) -> Outgoing:
@@ -34,7 +90,7 @@ def with_conditions(row: Outgoing, record_id: Any, version: Any) -> Outgoing:
         if not 0 < len(record_id) <= MAX_ID_BYTES:
             raise InvalidRecord(f"an ID must have 1 to {MAX_ID_BYTES:,} bytes, and this one has {len(record_id):,}")
         headers = (*headers, (ID_HEADER, record_id))
-        size = size_of(key, value, headers)
+        size += ID_HEADER_BYTES + len(record_id)
     record = ConditionalRecord((key, value, headers, timestamp_ms))
     record.id = record_id
     if version is not None:

@@ -11,7 +11,6 @@ from nebula.client.core.connections.cluster import Cluster, KnownTopic, error_wi
 from nebula.client.core.connections.connection import Connection
 from nebula.client.core.loop import NEVER, Alarm, Loop, Promise
 from nebula.client.core.producing.batches import (
-    ConditionalBatch,
     Outgoing,
     OutgoingBatch,
     OutgoingColumns,
@@ -25,7 +24,7 @@ from nebula.client.core.producing.batches import (
     outgoing_rows,
     topic_name,
 )
-from nebula.client.core.producing.conditions import ConditionalRecord, with_conditions
+from nebula.client.core.producing.conditions import ConditionalBatch, ConditionalRecord, with_conditions
 from nebula.client.core.producing.routes import RecordGroup, Routes
 from nebula.client.core.producing.schedules import find_schedule_topic, is_schedule
 from nebula.client.core.producing.sender import Sender

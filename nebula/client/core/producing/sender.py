@@ -9,7 +9,8 @@ from nebula.client.core.connections.apis import INIT_PRODUCER_ID, METADATA, PROD
 from nebula.client.core.connections.cluster import Cluster, pause
 from nebula.client.core.connections.connection import Connection, NodeResponse
 from nebula.client.core.connections.network import Address
-from nebula.client.core.producing.batches import ConditionalBatch, OutgoingBatch, PartitionQueue
+from nebula.client.core.producing.batches import OutgoingBatch, PartitionQueue
+from nebula.client.core.producing.conditions import ConditionalBatch
 from nebula.client.core.producing.transactions import OVER
 from nebula.client.core.settings import CODECS
 from nebula.errors.client import (

@@ -2,7 +2,10 @@
 
 from typing import NamedTuple
 
+from nebula.client.core.field_texts import fields_in_help
 
+
+@fields_in_help
 class Version(NamedTuple):
     """What a reader knew of a key: that a partition had no record of it at or after `offset`.
 
