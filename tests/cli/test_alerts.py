@@ -237,6 +237,7 @@ class AlertTests(SynchronousTestCase):
         self.fire(well | {unfit: f"1+0x{MINUTES}"}, ["NebulaNodeUnfit"], but_load)
         self.fire(well | {unfit.replace("fitness", "file_system"): f"1+0x{MINUTES}"}, ["NebulaDataInMemory"], but_load)
         self.fire(well | {unfit.replace("fitness", "group_memory"): f"1+0x{MINUTES}"}, ["NebulaManyGroups"], but_load)
+        self.fire(well | {unfit.replace("fitness", "id_window"): f"1+0x{MINUTES}"}, ["NebulaIdWindowShort"], but_load)
 
         client.publish("orders", "k", "v")
         self.store.kill()
