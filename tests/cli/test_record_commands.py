@@ -32,7 +32,7 @@ class ProduceTests(FakeClusterCase):
     def setUp(self):
         super().setUp()
         self.topics["orders"], self.partitions = [partition(0), partition(1)], []
-        self.responses["publish_many"] = lambda _topic, rows, partition: [
+        self.responses["publish_many"] = lambda _topic, rows, partition, ids: [
             self.store(row[4] or partition) for row in rows
         ]
 
@@ -115,7 +115,7 @@ class ProduceTests(FakeClusterCase):
     def test_options_and_invalid_rows_of_a_table(self):
         """If this failed, an empty cell would delete its key unasked, or a partial import would succeed."""
         values = []
-        self.responses["publish_many"] = lambda _topic, rows, partition: values.append(rows[0][1]) or [STORED]
+        self.responses["publish_many"] = lambda _topic, rows, partition, ids: values.append(rows[0][1]) or [STORED]
         for option in ("", "-Z", "--whole-rows"):
             self.expect(
                 1,

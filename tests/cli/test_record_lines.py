@@ -33,7 +33,7 @@ class Client:
     def topic_configs(self, topic: str) -> dict[str, Any]:
         return {}
 
-    def publish_many(self, topic: str, rows: Any, partition: int | None) -> list[Any]:
+    def publish_many(self, topic: str, rows: Any, partition: int | None, ids: Any) -> list[Any]:
         self.taken += rows
         if len(rows) <= self.room:
             return [{} for _ in rows]

@@ -55,7 +55,7 @@ class PostedTests(SynchronousTestCase):
             (b"\xff\n[1]", "", "lines=true"),
             (reading, "lines=false", ""),
         ):
-            (record,), has_lines, notices = posted_body(body, query, LINES)
+            (record,), has_lines, notices, _id = posted_body(body, query, LINES)
             self.assertEqual((record.value, has_lines, bool(notices)), (body, False, bool(notice)))
             self.assertIn(notice, "".join(notices))
         self.assertIn("lines=false", posted_body(reading, "", LINES).notices[0])
