@@ -123,6 +123,7 @@ class FinalizeLevel:
     """Finalize a level (`nebula.levels`) that all nodes support. Releases without it can no longer read the log."""
 
     level: Level
+    time_ms: int = 0
 
 
 @dataclass(frozen=True, slots=True)

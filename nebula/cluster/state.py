@@ -63,6 +63,7 @@ from nebula.cluster.topics import (
     validate_name,
 )
 from nebula.levels import (
+    ELEVENTH,
     NEWEST,
     OLDEST,
     Level,
@@ -165,6 +166,8 @@ class ClusterState:
         Their objects are outdated (tier rule 11)."""
         self.tier_store: RecordTierStore | None = None
         """The store of these topics."""
+        self.eleventh_ms = 0
+        """When the cluster was raised to level `ELEVENTH`; 0 if it was not."""
         self.last_backup_ms = 0
         """When the last complete backup ended; 0 if none is recorded."""
         self.cluster_configs: dict[str, str] = {}
@@ -261,7 +264,9 @@ class ClusterState:
                 return self._set_drained(name, drained)
             case RecreatePartition() as recreate:
                 return self._recreate(recreate)
-            case FinalizeLevel(level):
+            case FinalizeLevel(level, time_ms):
+                if self.level < ELEVENTH <= level:
+                    self.eleventh_ms = time_ms
                 return self._finalize(max(self.level, level))
             case AllocateProducerIdsFrom(node, count, floor):
                 self.next_producer_id = max(self.next_producer_id, floor)
@@ -627,6 +632,8 @@ class ClusterState:
             state["tier_purges"] = sorted(self.tier_purges)
         if self.tier_store is not None:
             state["tier_store"] = astuple(self.tier_store)
+        if self.eleventh_ms:
+            state["eleventh_ms"] = self.eleventh_ms
         if self.last_backup_ms:
             state["last_backup_ms"] = self.last_backup_ms
         if self.drained:
@@ -669,6 +676,7 @@ class ClusterState:
             state.spread_topics = frozenset(map(str, fields.get("spread_topics", ())))
             state.tier_purges = set(map(str, fields.get("tier_purges", ())))
             state.tier_store = from_json(RecordTierStore, fields["tier_store"]) if "tier_store" in fields else None
+            state.eleventh_ms = int(fields.get("eleventh_ms", 0))
             state.last_backup_ms = int(fields.get("last_backup_ms", 0))
             state.topics = TopicManager.from_json(fields["topics"])
             state.topics.set_level(state.level, map(str, fields.get("ordinary", ())))

@@ -43,6 +43,7 @@ WRITTEN = {
         c.RegisterNode("n", "i", "h", 1, (("c", 2),), 4, ("r", 3), 3, "a"),
     '"UnregisterNode","name":"n"': c.UnregisterNode("n"),
     '"FinalizeLevel","level":3': c.FinalizeLevel(3),
+    '"FinalizeLevel","level":11,"time_ms":7': c.FinalizeLevel(11, 7),
     '"AllocateProducerIds","count":9,"node":"n"': c.AllocateProducerIds("n", 9),
     '"AllocateProducerIdsFrom","count":9,"floor":5,"node":"n"': c.AllocateProducerIdsFrom("n", 9, 5),
     '"SetConfigs","configs":{},"topic":"t"': c.SetConfigs("t", {}),

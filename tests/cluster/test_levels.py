@@ -6,6 +6,7 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.upkeep.retention import policy_of
 from nebula.cluster.access.users import DropCredential
 from nebula.cluster.commands import (
     CreateTopic,
@@ -55,6 +56,15 @@ class FinalizedLevelTests(SynchronousTestCase):
         state.apply(encode(FinalizeLevel(OLDEST)))
         self.assertTrue(state.finalized(NEWEST) and state.is_migrated)
         self.assertEqual(ClusterState.decode(state.encode()).level, NEWEST)
+
+    def test_a_delay_by_groups_ends_seven_days_after_the_upgrade(self) -> None:
+        """If this failed, `nebula upgrade` would delete unread records at once, or a limit would never erase them."""
+        state, week_ms = state_of(replace(NODE, raft=None)), 7 * 86_400_000
+        state.apply(encode(FinalizeLevel(NEWEST, 1000)))
+        state.apply(encode(FinalizeLevel(NEWEST, 5000)))
+        state, topic = ClusterState.decode(state.encode()), mock.Mock(own={})
+        delays = [policy_of(topic, {}, state, now_ms).delay_ms for now_ms in (999 + week_ms, 1000 + week_ms)]
+        self.assertEqual(delays, [-1, week_ms])
 
     def test_an_access_command_raises_the_level_to_two(self) -> None:
         """If this failed, a node would load a snapshot without the current users, and admit everyone."""

@@ -1,7 +1,7 @@
 """Finds out what a retention check would delete of a topic now, or after a change. Nothing is changed."""
 
 import json
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from functools import partial
 from urllib.parse import parse_qsl
 
@@ -22,6 +22,7 @@ from nebula.broker.replicas.rounds import visit_slowly
 from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.broker.upkeep.retention import CHECK_US, Arrival, ReplicaCheck, latest_arrival, policy_of
 from nebula.cluster.access.acls import Operation, Resource
+from nebula.cluster.cleaning import RetentionConfig
 from nebula.cluster.retention_words import describe_retention, limit_command
 from nebula.cluster.tiering import local_retention
 from nebula.cluster.topics import Topic, preset_configs
@@ -41,6 +42,9 @@ class RetentionPreview:
     _groups: ConsumedRounds
     _authorizer: Authorizer
 
+    def _policy(self, topic: Topic, configs: Mapping[str, str]) -> RetentionConfig:
+        return policy_of(topic, configs, self._cluster.state, self._clock.wall_ms())
+
     def serve_peers(self) -> None:
         describe_replicas.serve(self._calls, self._replicas_here)
         plan_retention.serve(self._calls, self._plans_here)
@@ -53,7 +57,7 @@ class RetentionPreview:
         name, _, query = request.argument.partition("/")
         topic, configs = self._topic(name), dict(parse_qsl(query))
         try:
-            policy_of(topic, configs, self._cluster.state), local_retention(configs)
+            self._policy(topic, configs), local_retention(configs)
         except ValueError as error:
             raise ConfigRefused(f"a config is not valid: {error}") from None
         return await self._starts(topic, configs)
@@ -68,7 +72,7 @@ class RetentionPreview:
         except ValueError, TypeError:
             raise ConfigRefused("the groups are not a JSON list") from None
         self._authorizer.require(request.reader, Operation.DESCRIBE, Resource.GROUP, *groups)
-        if not policy_of(topic, topic.configs, self._cluster.state).asks_groups:
+        if not self._policy(topic, topic.configs).asks_groups:
             return []
         before, after = [await self._starts(topic, dict(topic.configs), each) for each in ((), groups)]
         if before is None or after is None:
@@ -109,7 +113,7 @@ class RetentionPreview:
 
     async def _delaying(self, topic: Topic, rows: Sequence[PartitionPlan]) -> list[str] | None:
         """The groups without which a check would delete more now; None if that is unknown."""
-        policy = policy_of(topic, topic.configs, self._cluster.state)
+        policy = self._policy(topic, topic.configs)
         if not policy.asks_groups:
             return []
         plans = {row.partition: row.plan for row in rows if row.plan is not None}
@@ -162,7 +166,7 @@ class RetentionPreview:
     ) -> list[PartitionPlan]:
         if (topic := self._cluster.topic(name)) is None:
             return []
-        policy, by_log, plans = policy_of(topic, configs, self._cluster.state), dict[GroupID, list[Arrival]](), []
+        policy, by_log, plans = self._policy(topic, configs), dict[GroupID, list[Arrival]](), []
         groups = await self._groups.ask([(policy.idle_ms, [name])] if policy.asks_groups else [], without)
         for each in arrivals:
             by_log.setdefault(each.group, []).append(each)
@@ -178,7 +182,7 @@ class RetentionPreview:
         """The check of each local replica of a topic, as it would be after a roll that is due."""
         if (topic := self._cluster.topic(name)) is None:
             return
-        policy, local = policy_of(topic, configs, self._cluster.state), local_retention(configs)
+        policy, local = self._policy(topic, configs), local_retention(configs)
         replicas = filter(None, (self._replicas.groups.get(each.group) for each in topic.partitions))
         async for replica in visit_slowly(list(replicas), self._clock, CHECK_US):
             if (tp := replica.tp) is not None and self._replicas.has(replica):

@@ -42,7 +42,14 @@ class ClusterLevel:
 
     log = Logger()
 
-    def __init__(self, view: ClusterView, links: Links, convert_registry: Callable[[], Awaitable[None]]) -> None:
+    def __init__(
+        self,
+        view: ClusterView,
+        links: Links,
+        convert_registry: Callable[[], Awaitable[None]],
+        wall_ms: Callable[[], int],
+    ) -> None:
+        self._wall_ms = wall_ms
         """:param convert_registry: converts the schema registry's stored settings, during a migration."""
         self._convert_registry = convert_registry
         self._view = view
@@ -120,4 +127,4 @@ class ClusterLevel:
                     f"{', '.join(down)} cannot be reached, and may run an older release: start them, or remove them"
                 )
             )
-        return self._view.submit(FinalizeLevel(level)).addCallback(result_or_raise)
+        return self._view.submit(FinalizeLevel(level, self._wall_ms())).addCallback(result_or_raise)

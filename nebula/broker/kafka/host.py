@@ -126,7 +126,7 @@ class ServiceHost:
         self.topic_metadata = TopicMetadataCache(cluster, replicas)
         self.share_sessions = ShareSessions(self._session_ended)
         self.schemas = SchemaTopic(cluster, replicas, peers.peer_calls, clock)
-        self.level = ClusterLevel(cluster, peers, self.schemas.convert_settings)
+        self.level = ClusterLevel(cluster, peers, self.schemas.convert_settings, wall_ms)
         self.operations = AdminOperations(cluster, self.authorizer)
         self.operations.add([*self.level.operations(), *credential_operations(cluster)])
         self.publisher = InProcessPublisher(

@@ -76,7 +76,7 @@ class GroupNeeds(Protocol):
     def arrived(self, group: GroupID, age_ms: int) -> Offset: ...
 
 
-class TopicRules(NamedTuple):
+class TopicCleaning(NamedTuple):
     policy: RetentionConfig
     local: RetentionConfig | None
     """The retention of its files, if the topic uses tiered storage."""
@@ -149,10 +149,11 @@ class RetentionRounds:
         Deferred.fromCoroutine(self._round()).addBoth(over)
 
     async def _round(self) -> None:
-        state, rules = self._state(), dict[str, TopicRules]()
+        state, rules = self._state(), dict[str, TopicCleaning]()
         async for topic in TimedPace(Turns(self._clock)).through(state.topics.topics.values(), 20):
             local = local_retention(topic.configs) if topic.topic_id in state.tiered else None
-            rules[topic.name] = TopicRules(policy_of(topic, topic.configs, state), local, _keeps_tombstones(topic))
+            policy = policy_of(topic, topic.configs, state, self._clock.wall_ms())
+            rules[topic.name] = TopicCleaning(policy, local, _keeps_tombstones(topic))
         consumed, found = await self._consumed(self._question(rules)), RoundResult()
         async for replica in visit_slowly(self._replicas.by_name.values(), self._clock, CHECK_US):
             if (tp := replica.tp) is not None and tp.topic in rules and self._replicas.has(replica):
@@ -160,7 +161,7 @@ class RetentionRounds:
         self._latest = found
         self._on_sizes(found.sizes)
 
-    def _question(self, rules: Mapping[str, TopicRules]) -> GroupNeedsQuery:
+    def _question(self, rules: Mapping[str, TopicCleaning]) -> GroupNeedsQuery:
         """The topics whose groups matter here: to the retention of a leader, or to the compaction of any replica."""
         led = {tp.topic for tp in self._replicas.leading.values()}
         local = {tp.topic for tp in self._replicas.by_name}
@@ -170,7 +171,7 @@ class RetentionRounds:
                 by_idle.setdefault(policy.idle_ms, []).append(name)
         return sorted(by_idle.items())
 
-    def _one(self, replica: Replica, rules: TopicRules, groups: GroupNeeds, found: RoundResult) -> None:
+    def _one(self, replica: Replica, rules: TopicCleaning, groups: GroupNeeds, found: RoundResult) -> None:
         """Apply retention to one replica."""
         tp, (policy, local, keeps_tombstones) = replica.tp, rules
         if tp is None or (topic := self._state().topics.topics.get(tp.topic)) is None:
@@ -203,10 +204,11 @@ def _keeps_tombstones(topic: Topic) -> bool:
     return CompactionConfig.of(topic.configs).awaits_groups
 
 
-def policy_of(topic: Topic, configs: Mapping[str, str], state: ClusterState) -> RetentionConfig:
+def policy_of(topic: Topic, configs: Mapping[str, str], state: ClusterState, now_ms: int) -> RetentionConfig:
     """The retention of a topic that has these configs."""
     policy = RetentionConfig.of(configs)
-    if not state.finalized(ELEVENTH):  # 0.8.0 lets groups delay a deletion for ever, and its records must stay
+    # 0.8.0 lets groups delay a deletion for ever. The upgrade deletes nothing, so the time limit counts from it.
+    if not state.finalized(ELEVENTH) or (state.eleventh_ms and now_ms < state.eleventh_ms + policy.delay_ms):
         policy = policy._replace(delay_ms=-1)
     # The coordinators decide what expires in their topics, and a mirror's log start follows its source's.
     return policy._replace(delete=False) if topic.name in COORDINATED or MIRROR in topic.own else policy

@@ -157,7 +157,10 @@ class FinalizeTests(SynchronousTestCase):
             confirm_state=lambda: succeed(self.is_current),
         )
         self.level = ClusterLevel(
-            view, SimpleNamespace(hellos=lambda: self.hellos), lambda: self.steps.append("convert") or self.prepared
+            view,
+            SimpleNamespace(hellos=lambda: self.hellos),
+            lambda: self.steps.append("convert") or self.prepared,
+            lambda: 7,
         )
 
     def test_levels_that_all_nodes_know(self):
@@ -165,7 +168,7 @@ class FinalizeTests(SynchronousTestCase):
         for level in (OLDEST, NEWEST):
             self.hellos["n2"]["level"] = level
             self.successResultOf(ensureDeferred(operation(self.level, "finalize").run(str(level))))
-            self.assertEqual(self.steps[-1], FinalizeLevel(level))
+            self.assertEqual(self.steps[-1], FinalizeLevel(level, 7))
 
     def test_older_and_unreachable_nodes(self):
         """If this failed, a node would be locked out of its cluster."""

@@ -333,8 +333,6 @@ def _feature_stays(finding: Finding) -> bool:
     name, level = finding.step.get("name"), finding.step.get("level")
     if name == "kraft.version" and level <= 1 and "error" not in finding.whole[1]:
         return True
-    if (name, level) == ("share.version", 1) and not finding.step.get("down") and "error" not in finding.whole[1]:
-        return True  # an upgrade to the level of Kafka 4.3 changes nothing
     current = 2 if name in ("transaction.version", "share.version") else 1
     return finding.kafka is None and finding.nebula == "INVALID_UPDATE_VERSION" and level < current
 

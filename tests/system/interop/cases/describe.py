@@ -6,11 +6,8 @@ from typing import Any
 from tests.support.apis import Api
 from tests.system.interop.cases.base import Answers, Body, Case, batch, produce, topic
 
-FORMER = (("metadata.version", 30), ("share.version", 1))
-"""The levels of Kafka 4.3 that Kafka 4.4 has raised."""
 ACCEPTED: dict[str, str] = {
     "describe no name": "mistakes",
-    **{f"update {name!r} to {level} (1) v{version}": "guards" for name, level in FORMER for version in (0, 1, 2)},
 }
 COMPARED = {"topic_authorized_operations"}
 
