@@ -21,7 +21,8 @@ class RollingTests(UpgradeCase):
         self.addCleanup(cluster.close)
         cluster.start()
         run(release, WRITE, cluster.bootstrap)
-        before = run(release, READ, cluster.bootstrap)
+        # Releases up to 0.8.0 describe a topic without a limit as having one of seven days.
+        before = run(release, READ, cluster.bootstrap).replace('"retention.ms": "604800000"', '"retention.ms": "-1"')
         load = Load(release, cluster.bootstrap)
         self.addCleanup(load.kill)
         for name in cluster.names:
@@ -51,9 +52,8 @@ class RollingTests(UpgradeCase):
         for release in RELEASES[OLDEST - 1 :]:
             then = json.loads(run(release, CONFIGS))
             for scope, names in today.items():
-                early = [
-                    name for name in set(names) - set(then[scope]) if level_of_configs(scope, [name]) <= release.level
-                ]
+                new = set(names) - set(then[scope])
+                early = [name for name in new if level_of_configs(scope, {name: None}) <= release.level]
                 self.assertEqual(
                     early, [], f"{scope} configs of {release.commit}: correct `since` in their definitions"
                 )
