@@ -268,7 +268,7 @@ class ConfluentTests(Base):
         eventually("set", lambda: value("retention.ms") == "4321")
         replaced = ConfigResource(ResourceType.TOPIC, topic, set_config={"segment.ms": "777"})
         next(iter(self.admin.alter_configs([replaced]).values())).result(10)
-        eventually("replaced", lambda: (value("segment.ms"), value("retention.ms")) == ("777", "604800000"))
+        eventually("replaced", lambda: (value("segment.ms"), value("retention.ms")) == ("777", "-1"))
 
     def test_brokers(self) -> None:
         """If this failed, tools that read a broker's settings (Debezium, Connect) would not start."""

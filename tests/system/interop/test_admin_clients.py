@@ -24,7 +24,7 @@ from tests.system.interop.test_admin import Base
 TIER = "full"
 NEEDS = ("java",)
 
-RETENTION, USUAL = "retention.ms", "604800000"
+RETENTION, USUAL = "retention.ms", "-1"
 
 
 class Stories(Base):

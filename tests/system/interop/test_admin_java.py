@@ -68,7 +68,7 @@ class TopicTests(Base):
         printed = eventually("set", lambda: (s := self.run_tool(tool_name, "--describe", *name)) and "1234" in s and s)
         self.assertIn("retention.ms=1234", printed)
         self.assertIn("segment.bytes=1048576", printed)
-        self.assertIn("DYNAMIC_TOPIC_CONFIG:retention.ms=1234, DEFAULT_CONFIG:log.retention.ms=604800000", printed)
+        self.assertIn("DYNAMIC_TOPIC_CONFIG:retention.ms=1234, DEFAULT_CONFIG:log.retention.ms=-1", printed)
         self.run_tool(tool_name, "--alter", *name, "--delete-config", "retention.ms")
         eventually("gone", lambda: "retention.ms=1234" not in self.run_tool(tool_name, "--describe", *name))
         output = self.run_tool(tool_name, "--alter", *name, "--add-config", "no.such=1", expect=None)
