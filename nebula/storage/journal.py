@@ -197,8 +197,7 @@ class NodeJournal:
         :param after_syncs: calls back when all sync rounds that were requested so far are over.
         :param is_disk_full: while it returns True, the journal does not grow into the space that is left.
         """
-        self._disk = disk
-        self._is_disk_full = is_disk_full
+        self._disk, self._is_disk_full = disk, is_disk_full
         self._layout = layout
         self._settings = settings
         self._jobs = LogJobs(background)

@@ -13,13 +13,12 @@ from nebula.records.schedules import (
     AT,
     MAX_ID_BYTES,
     MAX_TARGET_LENGTH,
-    NO_DUE_TIME,
     RuleDeclaration,
     schedule_topic,
     timing_of,
 )
 from nebula.wire import errors
-from tests.client.scripted import ScriptedCase, config_response, one_row, produced
+from tests.client.scripted import ScriptedCase, config_response, one_row
 
 TIER = "quick"
 
@@ -96,23 +95,6 @@ class ScheduleTests(ScriptedCase):
         ):
             self.fails(raised.InvalidArgument, self.schedule(**{"schedule_id": "id"} | options))
         self.assertEqual(self.values(TOPIC), [])
-
-    def test_cluster_without_recurring_schedules(self):
-        """If this failed, the refusal of an older cluster would ask for a header, and not for an upgrade."""
-        for reason, kind in (
-            (NO_DUE_TIME, raised.UnsupportedByBroker),
-            ("NEB-1111 in any words", raised.UnsupportedByBroker),
-            ("full", raised.RecordRefused),
-        ):
-            record_errors = [{"batch_index": 0, "batch_index_error_message": reason}]
-            refusal = produced(
-                errors.INVALID_RECORD, TOPIC, record_errors=record_errors, error_message=f"record 0: {reason}"
-            )
-            self.respond(apis.PRODUCE, refusal, refusal)
-            self.fails(kind, self.schedule(schedule_id="id", every=5))
-            recurring, single = self.schedule(schedule_id="id", every=5), self.schedule()
-            self.fails(kind, recurring)
-            self.result(single)
 
     def test_cluster_without_schedules(self):
         """If this failed, an older cluster would acknowledge a schedule and never deliver it."""

@@ -3,6 +3,7 @@
 A caller reaches one node only, which takes the cluster's state from `nebula.broker.health.monitoring`. Begin with
 `console`: it handles the paths that `responses` describes, and `nebula.broker.http` serves them.
 
+- `path_handlers`: maps each path to its handler. `live_streams`: the updates that open consoles get.
 - `source`: the types of requests and responses. `decoders`: how keys and values are displayed.
 - `calls`: the calls between nodes that this package serves.
 - `event_archive`: a node's events on disk, and what the node led.

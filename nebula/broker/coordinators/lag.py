@@ -128,7 +128,7 @@ class PartitionLag(NamedTuple):
         return max(0, self.end - max(self.committed, self.start) - self.settled) + self.scheduled
 
 
-GroupPosition = tuple[str, str, int, Offset]
+LagPosition = tuple[str, str, int, Offset]
 """A group, a topic, a partition, and the group's offset in that partition."""
 ShareKeys = dict[tuple[str, str, int], ShareKey]
 """The keys of share states, by group, topic and partition."""
@@ -202,7 +202,7 @@ class LagWatch:
         """The groups that the latest round has left out, because of MAX_GROUP_PARTITIONS."""
         self._unanswered = Counter[NodeName]()
         """The number of consecutive rounds that each leader has failed to answer."""
-        self._stalls: dict[GroupPosition, int] = {}
+        self._stalls: dict[LagPosition, int] = {}
         """Since when each offset that was stalled in the latest round has been so, in milliseconds since 1970."""
         self.measured_ms = 0
         """The time of the latest round, in milliseconds since 1970."""
@@ -337,7 +337,7 @@ class LagWatch:
 
     async def _round(self) -> None:
         """Measure all groups, in parts. A part with new groups is reported at once: their records are not cached."""
-        pace, failed, stalls = TimedPace(Turns(self._clock)), set[NodeName](), dict[GroupPosition, int]()
+        pace, failed, stalls = TimedPace(Turns(self._clock)), set[NodeName](), dict[LagPosition, int]()
         waiting, now_ms = await self._groups(pace), self._clock.wall_ms()
         rows, by_group, count = list[PartitionLag](), dict[str, GroupLag](), 0
         while waiting and count < MAX_GROUP_PARTITIONS:
@@ -367,11 +367,11 @@ class LagWatch:
 
     async def _take_part(
         self, waiting: deque[AnyGroup], max_pairs: int, pace: Pace
-    ) -> tuple[dict[str, AnyGroup], list[GroupPosition], ShareKeys]:
+    ) -> tuple[dict[str, AnyGroup], list[LagPosition], ShareKeys]:
         """Take groups from `waiting` until they fill a part, or have `max_pairs`.
         Return them by name, their positions, and the share partitions whose positions are in their states."""
         groups: dict[str, AnyGroup] = {}
-        positions: list[GroupPosition] = []
+        positions: list[LagPosition] = []
         keys: ShareKeys = {}
         while (
             waiting
@@ -390,9 +390,7 @@ class LagWatch:
             positions += [(group.name, *tp, UNSTARTED) for tp in await self._unstarted(group, pace)]
         return groups, positions, keys
 
-    async def _measure(
-        self, positions: Sequence[GroupPosition], pace: Pace, failed: set[NodeName]
-    ) -> list[PartitionLag]:
+    async def _measure(self, positions: Sequence[LagPosition], pace: Pace, failed: set[NodeName]) -> list[PartitionLag]:
         """Measure positions. Those without a leader, or without a response, are omitted rather than given zero lag.
         The leaders in `failed` are not asked, and those that do not respond are added to it."""
         leader_of = cache(self._leader)
@@ -426,7 +424,7 @@ class LagWatch:
     ) -> list[PartitionLag]:
         """Add the records that workers have finished or will retry, and the age of the first one that is due."""
         known: dict[tuple[str, str, int], PartitionLag] = {}
-        later: list[GroupPosition] = []
+        later: list[LagPosition] = []
         async for row in pace.through(rows, 1):
             commit = groups[row.group].offsets.get(row[1:3])
             if commit is None or not commit.metadata or row.committed == NO_COMMIT:
@@ -453,7 +451,7 @@ class LagWatch:
         self,
         rows: Sequence[PartitionLag],
         groups: Mapping[str, AnyGroup],
-        stalls: dict[GroupPosition, int],
+        stalls: dict[LagPosition, int],
         now_ms: int,
         pace: Pace,
     ) -> list[PartitionLag]:
@@ -485,7 +483,7 @@ class LagWatch:
             states += await self._states.describe(rows[first : first + PAIRS_PER_REQUEST], 0.0, with_spans, strict)
         return states
 
-    async def _starts(self, keys: ShareKeys, pace: Pace, strict: bool = False) -> list[GroupPosition]:
+    async def _starts(self, keys: ShareKeys, pace: Pace, strict: bool = False) -> list[LagPosition]:
         """The positions of share groups in the partitions that they have begun to read.
         `strict` is that of `ShareStates.describe`."""
         states = await self._describe([(key, 0) for key in keys.values()], pace, strict=strict)
@@ -503,7 +501,7 @@ class LagWatch:
         asked = [(keys[row[:3]], row.start) for row in share_rows]
         states = await self._describe(asked, pace, with_spans=True)
         known: dict[tuple[str, str, int], PartitionLag] = {}
-        later: list[GroupPosition] = []
+        later: list[LagPosition] = []
         for row, state in zip(share_rows, states, strict=True):
             if state is None:
                 continue

@@ -65,6 +65,11 @@ VISITED = 1000
 """Replicas per batch of `Replicas.visit`. They have not been used for a while, and each takes a few microseconds."""
 
 
+def _room_to_create(tp: TopicPartition | None, name: str) -> Room:
+    """The replicas of the coordinators and of retries are created on a full disk, so that new groups can start."""
+    return Room.STATE if is_internal(tp) or name.startswith(RETRY_PREFIX) else Room.PRODUCERS
+
+
 class Replicas(ReplicaListener):
     """All replicas of a node, by group and by name.
 
@@ -234,12 +239,10 @@ class Replicas(ReplicaListener):
         """Open a replica like `open`. If that fails, log it once and return None; the other replicas continue.
 
         A replica under repair is opened when the repair is done. On a full disk a replica waits for space.
-        Only those of the coordinators and of retries are created there, so that a new group or queue can start.
         """
         if self._repairs is not None and group in self._repairs:
             return None
-        needed = Room.STATE if is_internal(tp) or name.startswith(RETRY_PREFIX) else Room.PRODUCERS
-        if self._drain.space.room < needed and not self._files.exist(group, name):
+        if self._drain.space.room < _room_to_create(tp, name) and not self._files.exist(group, name):
             self._wait_for_space(group, name)
             return None
         try:

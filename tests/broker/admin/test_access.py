@@ -5,7 +5,7 @@ from unittest.mock import AsyncMock, Mock
 from twisted.internet.defer import succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.admin import console, transactions
+from nebula.broker.admin import console, path_handlers, transactions
 from nebula.broker.admin.console_users import ConsoleUsers
 from nebula.broker.admin.schedules import ScheduleHandlers
 from nebula.broker.admin.tables import BadRequest
@@ -151,7 +151,7 @@ class PermissionTests(AccessCase):
         """If this failed, one permitted group would reveal all groups of a topic, or a sorted list all topics."""
         self.node.create("orders2")
         groups = [{"group": name, "lag": 0} for name in ("mine", "mine2")]
-        self.patch(console.GroupHandlers, "readers", lambda *_: succeed({"orders": groups}))
+        self.patch(path_handlers.GroupHandlers, "readers", lambda *_: succeed({"orders": groups}))
         allow_only(
             self.node, "describe topic orders", "describe group mine", "describe cluster", "describe_configs cluster"
         )

@@ -5,7 +5,7 @@ from typing import Any, cast
 from twisted.internet.defer import Deferred, succeed
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.admin.console import MAX_WATCHED_PATHS, LiveStream, LiveStreams, split
+from nebula.broker.admin.live_streams import MAX_WATCHED_PATHS, LiveStream, LiveStreams, split
 from nebula.broker.admin.merged_events import MergedEvents
 from nebula.broker.admin.tables import BadRequest
 from nebula.broker.kafka.connection import Caller, KafkaConnection

@@ -8,9 +8,9 @@ from twisted.internet.task import Clock
 
 from nebula.broker.admin import permissions
 from nebula.broker.admin.cluster import ClusterHandlers
-from nebula.broker.admin.console import HistoryHandlers, mirrored, mirrors
 from nebula.broker.admin.event_archive import ArchivedPeriod
 from nebula.broker.admin.groups import GroupHandlers
+from nebula.broker.admin.path_handlers import HistoryHandlers, mirrored, mirrors
 from nebula.broker.admin.raft import RaftHandlers
 from nebula.broker.admin.tiers import TierHandlers
 from nebula.broker.admin.topics import TopicHandlers

@@ -35,6 +35,7 @@ FOREIGN = re.compile(
     r"|(auto\.commit|max\.poll)\.interval\.ms|(delivery|request)\.timeout\.ms|fetch\.max\.wait\.ms"
     r"|max\.partition\.fetch\.bytes|partition\.assignment\.strategy|replica\.selector\.class"
     r"|exactly\.once\.source\.support|exactly_once_v2|shop\.public\.orders|wal_level"  # Connect, Streams and Debezium
+    r"|config\.properties\.exclude"  # MirrorMaker 2
     r"|nebula_key"  # the header of a Celery task, which is no metric
     r"|airflow_local_settings"  # Airflow
     r"|field_serializer"  # pydantic
