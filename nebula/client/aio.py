@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Callable, Coroutine, Generator, Iterable
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
 from functools import cached_property, wraps
-from typing import TYPE_CHECKING, Any, Unpack
+from typing import TYPE_CHECKING, Any, Self, Unpack
 
 from nebula.client.base import BaseClient
 from nebula.client.base_records import AwaitedRecords, ClosedByAsyncWith
@@ -27,6 +27,7 @@ from nebula.client.core.producing.outputs import SCOPE, NotifyingOutput, registe
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.options import cluster, tls_context
 from nebula.client.session import ClientSession
+from nebula.client.views.view import BaseView
 from nebula.errors.client import ClientError
 
 if TYPE_CHECKING:
@@ -281,7 +282,22 @@ class Records(AwaitedRecords, Awaits):
     """
 
 
-_consume = immediate(BaseClient[Records, Any, Any].consume)
+@adapted(awaited)
+class View[V](BaseView[V], ClosedByAsyncWith, Awaits):
+    """The mapping that `Client.view` returns. ``async with`` or ``await`` loads it, and a task keeps it current.
+
+    It has the methods of the blocking client's `nebula.client.View`. Those that can wait are awaited.
+    """
+
+    async def __aenter__(self) -> Self:
+        return await self._open()
+
+    def __await__(self) -> Generator[Any, None, Self]:
+        return self._open().__await__()
+
+
+_consume = immediate(BaseClient[Records, Any, Any, Any].consume)
+_unloaded_view = immediate(BaseClient[Any, Any, Any, View[Any]].view, may_be_awaited=True)
 
 
 def _awaited_as_output(method: Callable[..., Any]) -> Callable[..., Any]:
@@ -308,12 +324,14 @@ def _awaited_as_output(method: Callable[..., Any]) -> Callable[..., Any]:
 
 @adapted(_awaited_as_output)
 class Client(
-    BaseClient[Records, asyncio.Future[Published], AbstractAsyncContextManager[None, None]], ClosedByAsyncWith, Awaits
+    BaseClient[Records, asyncio.Future[Published], AbstractAsyncContextManager[None, None], View[Any]],
+    ClosedByAsyncWith,
+    Awaits,
 ):
     """A client of a Nebula or Kafka cluster for asyncio.
 
-    It has the methods of `NebulaClient`. All but `consume`, `transaction` and `dead_letters` are awaited; a topic that
-    does not exist is reported when reading starts. The client has a thread of its own for its connections. So it may
+    It has the methods of `NebulaClient`. All but `consume`, `view`, `transaction` and `dead_letters` are awaited; a
+    topic that does not exist is reported when reading starts. The client has a thread for its connections. So it may
     be created before the event loop runs, and a slow handler does not delay a group's heartbeats.
 
     ::
@@ -338,6 +356,12 @@ class Client(
 
     @implemented_by(_consume)
     def consume(self) -> None: ...  # type: ignore[override]
+
+    @implemented_by(_unloaded_view)
+    def view(self) -> None: ...  # type: ignore[override]
+
+    async def _view(self, *arguments: Any) -> View[Any]:
+        return View(self, *arguments)
 
     async def _records(self, host: ClientHost, begin: CoreCall[Consumer], timeout: float | None) -> Records:
         return Records(host, begin, timeout)

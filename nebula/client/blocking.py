@@ -23,6 +23,7 @@ from nebula.client.futures import FutureRecord, PublishFuture
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.options import cluster, tls_context
 from nebula.client.session import ClientSession
+from nebula.client.views.view import BaseView
 from nebula.errors.client import ClientClosed, ClientError
 
 if TYPE_CHECKING:
@@ -89,6 +90,14 @@ class Records(BaseRecords, ClosedByWith):
         __aiter__ = ClosedByWith.__aenter__
 
 
+@adapted(immediate)
+class View[V](BaseView[V], ClosedByWith):
+    """The mapping that `NebulaClient.view` returns. A thread of its own keeps it current, and any thread may read it.
+
+    Keys are str, and can also be looked up as bytes or UUID. Reading never waits for the cluster.
+    """
+
+
 def _appending_to_inbox(general: Callable[..., Any]) -> Callable[..., Any]:
     """Wrap `publish_later`, so that a record for the open inbox needs no further call.
 
@@ -149,7 +158,7 @@ def _appending_to_inbox(general: Callable[..., Any]) -> Callable[..., Any]:
 
 
 @adapted(immediate)
-class NebulaClient(BaseClient[Records, Future[Published], AbstractContextManager[None, None]], ClosedByWith):
+class NebulaClient(BaseClient[Records, Future[Published], AbstractContextManager[None, None], View[Any]], ClosedByWith):
     """A client of a Nebula or Kafka cluster.
 
     The client finds leaders by itself, asks another node when one is dead, and retries until a call's timeout. A record
@@ -199,6 +208,9 @@ class NebulaClient(BaseClient[Records, Future[Published], AbstractContextManager
         records = Records(host, begin, timeout)
         await records._opened()
         return records
+
+    async def _view(self, *arguments: Any) -> View[Any]:
+        return await View(self, *arguments)._open()
 
     def _call[T](self, begin: CoreCall[T], timeout: float | None) -> T:
         """Run a coroutine of the core and return its result. For Nebula's own tools."""

@@ -12,7 +12,7 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from dataclasses import fields
 from datetime import timedelta
-from functools import update_wrapper, wraps
+from functools import partial, update_wrapper, wraps
 from importlib import import_module
 from itertools import chain, repeat
 from opcode import opmap, opname
@@ -407,9 +407,9 @@ def not_a_coroutine[F: Callable[..., Any]](wrapper: F, method: Callable[..., Any
     return wrapper
 
 
-def immediate[**P, T](method: Callable[P, Awaitable[T]]) -> Callable[P, T]:
-    """The blocking form of a method: it returns the result."""
-    return cast(Any, not_a_coroutine(checked_call(method, at_once), method))
+def immediate[**P, T](method: Callable[P, Awaitable[T]], may_be_awaited: bool = False) -> Callable[P, T]:
+    """The blocking form of a method: it returns the result. Awaiting that is refused, unless it `may_be_awaited`."""
+    return cast(Any, not_a_coroutine(checked_call(method, partial(at_once) if may_be_awaited else at_once), method))
 
 
 def awaited[**P, T](method: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:

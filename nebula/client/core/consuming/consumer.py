@@ -5,7 +5,7 @@ from typing import Any
 
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.consuming.fetcher import Fetcher
-from nebula.client.core.consuming.offsets import EARLIEST, LATEST, list_offsets, offsets_at, require_read
+from nebula.client.core.consuming.offsets import COMMITTED, EARLIEST, LATEST, list_offsets, offsets_at, require_read
 from nebula.client.core.consuming.outage import Outage
 from nebula.client.core.consuming.positions import ReadPosition, Unconfirmed
 from nebula.client.core.consuming.starts import Start, partition_offsets, time_hint, time_range
@@ -133,7 +133,7 @@ class Consumer:
                 for topic in sorted(latest.keys() - await cluster.missing_topics(list(topics), deadline)):
                     known = await cluster.topic(topic, deadline)
                     partitions += (TopicPartition(topic, number) for number in range(len(known.leaders)))
-            ends = await offsets_at(cluster, dict.fromkeys(partitions, "latest"), deadline, self._isolation)
+            ends = await offsets_at(cluster, dict.fromkeys(partitions, "latest"), deadline, self._fetcher.isolation)
         except BaseException:
             self.close()
             raise
@@ -144,9 +144,9 @@ class Consumer:
         self._fetcher.latest = latest
         self._fetcher.pump_soon()
 
-    @property
-    def _isolation(self) -> int:
-        return 1 if self._cluster.settings.isolation == "read_committed" else 0
+    def read_committed(self) -> None:
+        """Read only committed records, whatever the client's `isolation`. Call this before the first fetch."""
+        self._fetcher.isolation = COMMITTED
 
     def position(self, tp: TopicPartition) -> ReadPosition:
         """The position in a partition. :raises NotAssigned: this consumer does not read it."""
@@ -344,7 +344,7 @@ class Consumer:
         :raises OffsetOutOfRange: reading would begin after the present end.
         :raises NotAuthorised: the user may not read a topic, even if its range is empty.
         """
-        isolation = self._isolation
+        isolation = self._fetcher.isolation
         found = await offsets_at(self._cluster, ends, deadline, isolation)
         self._until = until
         for tp, offset in found.items():

@@ -8,7 +8,7 @@ from nebula.client.core.connections.cluster import Cluster, pause
 from nebula.client.core.connections.connection import Connection, NodeResponse
 from nebula.client.core.consuming.offsets import EARLIEST, LATEST, fetch_body, list_offsets, offsets_at
 from nebula.client.core.consuming.outage import NOTICE_S, Outage
-from nebula.client.core.consuming.positions import ReadPosition
+from nebula.client.core.consuming.positions import CaughtUp, ReadPosition
 from nebula.client.core.consuming.starts import Start, time_hint
 from nebula.client.core.loop import Alarm, Loop
 from nebula.errors.client import (
@@ -51,7 +51,7 @@ class Fetcher:
         self._resolving = False
         self._refreshing = False
         self._nearby = NearbyReplicas(self._loop, self._settings.rack, self._settings.metadata_max_age)
-        self._isolation = 1 if self._settings.isolation == "read_committed" else 0
+        self.isolation = 1 if self._settings.isolation == "read_committed" else 0
         self.positions: dict[TopicPartition, ReadPosition] = {}
         self.reset: Start | None = None
         """Where to continue if the next offset is out of range; None: the program gets the error."""
@@ -129,6 +129,7 @@ class Fetcher:
 
     async def _run_fetch(self, node: int, purpose: str, positions: list[ReadPosition]) -> None:
         tokens = [each.token for each in positions]
+        sent = CaughtUp(-1, self._loop.now, self._cluster.environment.wall_ms())
         try:
             try:
                 connection = self._cluster.node(node, purpose)
@@ -144,7 +145,7 @@ class Fetcher:
             for each in positions:
                 self._handle_failure(each, error)
         else:
-            self._take(response, dict(zip(positions, tokens, strict=True)), cluster_id, ids)
+            self._take(response, dict(zip(positions, tokens, strict=True)), cluster_id, ids, sent)
         finally:
             self._busy.discard((node, purpose))
             self.pump_soon()
@@ -154,7 +155,7 @@ class Fetcher:
     ) -> Coroutine[Any, None, NodeResponse[bodies.FetchResponse]]:
         settings, wanted = self._settings, {each.tp: each.fetch_at for each in ids}
         topic_ids = {each.tp: ids[each] for each in ids}
-        body = fetch_body(wanted, settings.partition_fetch_bytes, settings.fetch_max_bytes, self._isolation, topic_ids)
+        body = fetch_body(wanted, settings.partition_fetch_bytes, settings.fetch_max_bytes, self.isolation, topic_ids)
         wait_s = self._outage.limit_wait(settings.fetch_max_wait)
         body |= {"max_wait_ms": int(wait_s * 1000), "rack_id": self._nearby.rack_for(wanted)}
         highest = BY_TOPIC_ID[FETCH] if all(ids.values()) else None
@@ -168,7 +169,10 @@ class Fetcher:
         tokens: dict[ReadPosition, int],
         cluster_id: str | None,
         ids: Mapping[ReadPosition, bytes],
+        sent: CaughtUp,
     ) -> None:
+        # A response may have waited in the socket of a stopped process, so its time counts from the request.
+        waited_s = min(self._loop.now - sent.at, self._settings.fetch_max_wait)
         by_partition = {(topic, each.tp.partition): each for each in tokens for topic in (each.tp.topic, ids[each])}
         if response.body.get("error_code"):
             error = from_kafka(response.body["error_code"], "fetching")
@@ -182,6 +186,10 @@ class Fetcher:
                     if not topic.get("topic") and not row["error_code"]:
                         found.source = cluster_id, ids[found]
                     self._handle_partition(found, row)
+                    end = row.get("last_stable_offset", -1) if self.isolation else row["high_watermark"]
+                    if not row["error_code"] and 0 <= end <= found.fetch_at:
+                        wall_ms = sent.wall_ms + int(waited_s * 1000)
+                        found.caught_up = CaughtUp(found.fetch_at, sent.at + waited_s, wall_ms)
         self._on_records()
 
     def _handle_partition(self, position: ReadPosition, row: bodies.FetchResponsePartitions) -> None:
@@ -238,7 +246,7 @@ class Fetcher:
         deadline = self._loop.now + self._settings.request_timeout
         try:
             low = (await list_offsets(self._cluster, {position.tp: EARLIEST}, deadline))[position.tp][0]
-            high = (await list_offsets(self._cluster, {position.tp: LATEST}, deadline, self._isolation))[position.tp][0]
+            high = (await list_offsets(self._cluster, {position.tp: LATEST}, deadline, self.isolation))[position.tp][0]
         except ClientError:
             pass  # the ends stay unknown, but the position is wrong anyway
         finally:
@@ -285,7 +293,7 @@ class Fetcher:
         error: ClientError | None = None
         try:
             await offsets_at(
-                self._cluster, {each.tp: self._start(each) for each in unresolved}, deadline, self._isolation, found
+                self._cluster, {each.tp: self._start(each) for each in unresolved}, deadline, self.isolation, found
             )
         except ClientError as raised:
             error = raised

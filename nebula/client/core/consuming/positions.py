@@ -29,6 +29,14 @@ class Chunk(NamedTuple):
     """The aborted transactions that overlap them, ordered by first offset."""
 
 
+class CaughtUp(NamedTuple):
+    """A moment at which a partition had no readable record at or after `offset`."""
+
+    offset: int
+    at: float
+    wall_ms: int
+
+
 class Unconfirmed(NamedTuple):
     """Records that the program has processed, and the outputs that it has published for them."""
 
@@ -61,6 +69,7 @@ class ReadPosition:
         "_records",
         "again",
         "base",
+        "caught_up",
         "done",
         "error",
         "failures",
@@ -131,6 +140,8 @@ class ReadPosition:
         """Whether another topic has that topic's name now."""
         self.is_drained = False
         """Whether the latest fetch has shown that no further records wait."""
+        self.caught_up: CaughtUp | None = None
+        """The latest fetch that has reached the partition's end."""
         self.paused = False
         self.fetching = False
         self.error: ClientError | None = None
@@ -156,7 +167,7 @@ class ReadPosition:
         with self.lock:
             self.unconfirmed.clear()
         self._records, self._at, self.held, self._is_undecodable = [], 0, 0, False
-        self.start = start
+        self.start, self.caught_up = start, None
         self.fetch_at = self.handed = self.done = self.taken = self.base = _known(start)
         self.error, self.failures, self.not_before, self.is_drained = None, 0, 0.0, False
         if self.fetch_at <= 0:  # this start means the same in any topic
