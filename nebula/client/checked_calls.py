@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, Literal, Protocol, cast, ove
 
 from nebula.client.core.arguments import REQUIRED, suggest_argument
 from nebula.client.core.consuming.starts import Start, start_of
+from nebula.client.core.records.building import RecordKey, encoded
 from nebula.client.core.values import (
     LONG,
     check_flag,
@@ -164,6 +165,12 @@ def _function(name: str, value: Any) -> Any:
     return value
 
 
+def _key(name: str, value: Any) -> bytes | None:
+    if not isinstance(value, RecordKey):
+        raise invalid_argument(name, value, "str, bytes or a UUID")
+    return encoded(value, "key")
+
+
 def _tracing(name: str, value: Any) -> Any:
     if not isinstance(value, bool) and not hasattr(value, "get_tracer"):
         raise invalid_argument(name, value, "True, False, or an OpenTelemetry TracerProvider")
@@ -194,7 +201,7 @@ CHECKS: dict[str, Check] = {
     "Isolation": _one_of("read_committed", "read_uncommitted"),
     "Mechanism": _one_of("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"),
     "SchemaKind": _one_of("avro", "json", "protobuf"), "RegistryUrls": _urls, "SSLContext": _ssl_context,
-    "Tracing": _tracing,
+    "Tracing": _tracing, "RecordKey": _key,
     "Serializer": _serializer, "WorkerOrder": _one_of("auto", "key", "partition"),
     "NonNegativeSpan": _non_negative_span, "Duration": _span, "TopicOrder": _one_of("any", "strict"),
     "HandlerContext": _one_of("attempt", "thread"), "DeadLetterHook": _function, "ErrorTypes": check_error_types,

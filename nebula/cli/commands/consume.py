@@ -79,6 +79,7 @@ MAX_TAIL_RECORDS = 100_000
     "share: a share group (queue), in which each record goes to one member.",
 )
 @click.option("--key", help="Print only records whose key matches this regular expression.")
+@click.option("-k", "--exact-key", help="Print only records that have exactly this key, as it is stored.")
 @click.option("--grep", help="Print only records whose value matches this regular expression.")
 @click.option(
     "-f",
@@ -111,6 +112,7 @@ def consume(
     group: str | None,
     protocol: GroupProtocol,
     key: str | None,
+    exact_key: str | None,
     grep: str | None,
     format_string: str,
     as_json: bool,
@@ -126,7 +128,7 @@ def consume(
     if from_beginning and start != "earliest":
         raise click.UsageError(f"--from-beginning contradicts --from {start}: omit one of them")
     if group:
-        _check_group_options(bool(partitions or exit_at_end or until), key is not None or grep is not None)
+        _check_group_options(bool(partitions or exit_at_end or until), (key, exact_key, grep) != (None,) * 3)
     if protocol != "classic" and not group:
         raise click.UsageError(f"--protocol {protocol} applies only to groups: add -g")
     if until and exit_at_end:
@@ -142,19 +144,20 @@ def consume(
     end = "latest" if exit_at_end else until and parse_start(until, "--until")
     filters = [_record_filter(part, text) for part, text in (("key", key), ("value", grep)) if text is not None]
     topics = tuple(map(check_utf8, topics))
+    stored_key = None if exact_key is None else argument_bytes(exact_key)
     with connect(brokers) as client:
         if not partitions and not group and len(topics) == 1:
             topic, number = parse_partition(client, topics[0])
             topics, partitions = (topic,), () if number is None else (number,)
         _warn_of_missing_topics(client, topics)
         chosen = list(partitions) or None
-        tail, offsets = _read_tail(client, topics, chosen, tail_count) if tail_count is not None else ([], {})
+        tail, offsets = ([], {}) if tail_count is None else _read_tail(client, topics, chosen, tail_count, stored_key)
         total = _count_offsets(client, topics, chosen) if exit_at_end and begin == "earliest" and not is_terminal else 0
         with ExitStack() as stack:
             selected: Iterator[Message] = iter(tail)
             if tail_count is None or not exit_at_end:
                 records = stack.enter_context(
-                    client.consume(topics, chosen, begin, until=end, group=group, protocol=protocol)
+                    client.consume(topics, chosen, begin, until=end, group=group, protocol=protocol, key=stored_key)
                 )
                 for tp, offset in offsets.items():
                     records.seek(tp.topic, tp.partition, offset)
@@ -178,8 +181,8 @@ def _check_group_options(has_range: bool, has_filter: bool) -> None:
         )
     if has_filter:
         raise click.UsageError(
-            "-g cannot be combined with --key or --grep: the group would also finish the records that are not printed. "
-            "Omit -g to search the topic"
+            "-g cannot be combined with -k, --key or --grep: the group would also finish the records that are not "
+            "printed. Omit -g to search the topic"
         )
 
 
@@ -228,11 +231,12 @@ def _parse_tail_count(text: str) -> int | None:
 
 
 def _read_tail(
-    client: NebulaClient, topics: Sequence[str], partitions: list[int] | None, count: int
+    client: NebulaClient, topics: Sequence[str], partitions: list[int] | None, count: int, key: bytes | None
 ) -> tuple[list[Message], dict[TopicPartition, int]]:
     """The last `count` records of all partitions together, in the order of their times;
     and where each partition continues."""
-    with client.consume(topics, partitions, -count or "latest", until_end=True) as records:
+    start: int | str = -count if key is None else "earliest"  # a key's last records can lie anywhere
+    with client.consume(topics, partitions, start if count else "latest", until_end=True, key=key) as records:
         found = heapq.nlargest(count, records, key=_time_order)
         return sorted(found, key=_time_order), {tp: records.position(*tp) for tp in records.assignment()}
 

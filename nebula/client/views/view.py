@@ -9,12 +9,11 @@ from collections.abc import Awaitable, Callable, ItemsView, Iterator, Mapping, S
 from contextlib import suppress
 from operator import itemgetter
 from typing import Any, NamedTuple, Self
-from uuid import UUID
 from weakref import ref
 
 from nebula.client.checked_calls import at_once, call, checked_call
 from nebula.client.core.producing.batches import Published
-from nebula.client.core.records.building import Message, encoded
+from nebula.client.core.records.building import Message, RecordKey, encoded
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.client.host import ClientHost
 from nebula.client.serialization.serializers import decode, undecodable
@@ -30,7 +29,6 @@ from nebula.errors.client import (
     TimedOut,
 )
 
-type ViewKey = str | bytes | UUID
 MAX_LOGGED_FAILURES = 10
 """The keys whose failed folds a view logs. A wrong function fails for every key."""
 ABSENT: Any = object()
@@ -129,19 +127,19 @@ class BaseView[V](Mapping[str, V]):
             raise TypeError("the view is not loaded: use it with `async with`, or await it")
         return self._loaded
 
-    def __getitem__(self, key: ViewKey) -> V:
+    def __getitem__(self, key: RecordKey) -> V:
         if (value := self.get(key, ABSENT)) is ABSENT:
             raise KeyError(key)
         return value
 
-    def get(self, key: ViewKey, default: Any = None) -> V | Any:
+    def get(self, key: RecordKey, default: Any = None) -> V | Any:
         """The value of a key, or `default`. :raises nebula.errors.UndecodableRecord: its record cannot be decoded."""
         contents = self._current.contents
         stored = contents.stored.get(_key_bytes(key))
         return default if stored is None else contents.value_of(stored)
 
     def __contains__(self, key: object) -> bool:
-        return isinstance(key, str | bytes | UUID) and _key_bytes(key) in self._current.contents.stored
+        return isinstance(key, RecordKey) and _key_bytes(key) in self._current.contents.stored
 
     def __len__(self) -> int:
         return len(self._current.contents.stored)

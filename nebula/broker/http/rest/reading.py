@@ -52,6 +52,8 @@ class HttpReading:
     as_declared: bool = False
     times: range | None = None
     """The timestamps of the wanted records, in a range that has a time as a bound."""
+    key: bytes | None = None
+    """The key of the wanted records; None: any."""
     turn_for: int | None = None
     """While the request is one of the few that may decode large batches: the partition for which it has waited."""
     stopped_at: Offset | None = None
@@ -71,6 +73,8 @@ class HttpReading:
                     return
                 if self.times is not None:
                     records = [record for record in records if record.timestamp in self.times]
+                if self.key is not None:
+                    records = [record for record in records if record.key == self.key]
                 yield from [record for record in records if start <= record.offset < end]
 
     def _decode(self, batch: memoryview, header: Header) -> list[Record] | None:
@@ -101,6 +105,10 @@ class HttpReading:
             ends = (each.end_offset for _at, each in walk(row["records"]))
             self.offsets[index] = max([self.offsets[index], *(ends if self.stopped_at is None else [self.stopped_at])])
         yield "".join([*lines, self.event_id() + "\n"] if is_stream and not has_ids else lines).encode()
+
+    def keep_alive(self) -> bytes:
+        """A comment for an idle stream. That of a key also has an ID, or it would resume before all it has skipped."""
+        return f": still here\n{'' if self.key is None else self.event_id()}\n".encode()
 
     def event_id(self) -> str:
         """The line of an event with which a stream can be resumed."""

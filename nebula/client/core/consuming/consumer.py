@@ -25,6 +25,8 @@ from nebula.wire.errors import OFFSET_OUT_OF_RANGE
 
 DEFAULT_MAX_RECORDS = 1000
 """The default maximum number of records per poll."""
+SEARCH_CHECK_S = 0.05
+"""Seconds between two checks of whether a loop whose timeout has expired still has records to search for its key."""
 
 
 def one_by_one(consumer: Consumer, records: list[Message]) -> Iterator[Message | None]:
@@ -143,6 +145,17 @@ class Consumer:
                 position.resolved(end)
         self._fetcher.latest = latest
         self._fetcher.pump_soon()
+
+    def select_key(self, key: bytes | None) -> None:
+        """Give the program only the records with this key, from the partitions that are assigned now. None: all."""
+        for each in self.positions.values():
+            each.key = key
+
+    @property
+    def _is_searching(self) -> bool:
+        """Whether records of the selected key may lie in a part that has not been read yet."""
+        has_key = any(each.key is not None for each in self.positions.values())
+        return has_key and self.outage.error is None and not self.is_drained
 
     def read_committed(self) -> None:
         """Read only committed records, whatever the client's `isolation`. Call this before the first fetch."""
@@ -269,6 +282,8 @@ class Consumer:
                 return found
             waiting = self.wait()
             if deadline is not None:
+                if self._loop.now >= deadline and not mark and self._is_searching:
+                    deadline = self._loop.now + SEARCH_CHECK_S
                 if self._loop.now >= deadline:
                     waiting.cancel()
                     if not mark and self.outage.error is None and not self.is_drained:

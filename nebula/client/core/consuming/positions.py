@@ -81,6 +81,7 @@ class ReadPosition:
         "high",
         "is_drained",
         "is_recreated",
+        "key",
         "limit",
         "lock",
         "low",
@@ -107,6 +108,8 @@ class ReadPosition:
         """Records from this offset on are not given to the program."""
         self.times: range | None = None
         """In a range with a time as a bound, the timestamps of the records that are given to the program."""
+        self.key: bytes | None = None
+        """If set, only the records with this key are given to the program."""
         self.handed = self.fetch_at
         """The offset after the last record that the program has got. `commit()` commits it."""
         self.done = self.fetch_at
@@ -318,6 +321,8 @@ class ReadPosition:
         if self.times is not None:
             first, end = self.times.start, self.times.stop
             self._records = [record for record in self._records if first <= record.timestamp < end]
+        if self.key is not None:
+            self._records = [record for record in self._records if record.key == self.key]
         self._at = 0
 
 

@@ -56,6 +56,15 @@ class RangeTests(ReadingCase):
             for form in "lines", "ndjson":
                 self.assertEqual(self.values(self.reply(f"{GET}?{query}&format={form}")), expected, (query, form))
 
+    def test_one_key(self):
+        """If this failed, a page would get the records of other keys, or a table would ignore `key`."""
+        for query in "key=k&partition=0", "key=k&partition=1", "key=kk", "key=%FF":
+            self.assertEqual(self.reply(f"POST /topics/orders/records?{query}", query[-1].encode()).status, 200)
+        for query, expected in {"key=k": "01", "key=k&limit=1": "0", "key=%FF": "F", "key=": ""}.items():
+            self.assertEqual(self.values(self.reply(f"{GET}?{query}")), expected, query)
+        self.assertEqual(self.values(self.reply(f"{GET}?key=kk&format=events&from=earliest&limit=1")), "k")
+        self.assertEqual(self.status(f"{GET}?key=k&format=csv"), 400)
+
     def test_a_range_ends_where_the_topic_ended(self):
         """If this failed, a download of a busy topic would never end, or lose records between two pieces."""
         for module in (records, reading):
