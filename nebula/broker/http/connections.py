@@ -69,6 +69,11 @@ class PromptConnection(ProtocolWrapper):
         request.notifyFinish().addBoth(self._end_response)
         return True
 
+    def begin_stream(self) -> None:
+        """Exempt the response in progress from the limit, because streams of records have their own."""
+        self.factory.working.discard(self)
+        self.factory.streams.add(self)
+
     @cached_property
     def _own_address(self) -> IAddress:
         return cast(IAddress, super().getHost())
@@ -87,6 +92,7 @@ class PromptConnection(ProtocolWrapper):
     def _end_response(self, _outcome: object) -> None:
         self.responses -= 1
         self.active_at = self.factory.reactor.seconds()
+        self.factory.streams.discard(self)
         if not self.responses:
             self.factory.working.discard(self)
 
@@ -138,6 +144,8 @@ class BoundedConnections(WrappingFactory):
         self.limit = limit
         self.working: set[PromptConnection] = set()
         """Connections with a response in progress."""
+        self.streams: set[PromptConnection] = set()
+        """Connections with a stream of records. They are not in `working`, and the limit does not count them."""
         self._closing: dict[PromptConnection, None] = {}
         """Replaced connections that are still sending, oldest first."""
 
@@ -146,12 +154,16 @@ class BoundedConnections(WrappingFactory):
         """Whether more responses are in progress than the limit allows."""
         return len(self.working) > self.limit
 
+    @property
+    def _counted(self) -> int:
+        return len(self.protocols) - len(self.streams)
+
     def buildProtocol(self, addr: IAddress | None) -> Any:
-        if len(self.protocols) >= self.limit:
+        if self._counted >= self.limit:
             replaced = self._replaceable()
             if replaced is not None:
                 self._evict(replaced)
-            elif len(self.protocols) >= self.limit + RESERVE:
+            elif self._counted >= self.limit + RESERVE:
                 return None
         return super().buildProtocol(addr)
 
@@ -161,7 +173,7 @@ class BoundedConnections(WrappingFactory):
         candidates = (
             [each for each in waiting if each.silent and each.active_at <= stale]
             or [each for each in waiting if not each.silent and not each.receiving]
-            or (waiting if len(self.protocols) >= self.limit + RESERVE else [])
+            or (waiting if self._counted >= self.limit + RESERVE else [])
         )
         return min(candidates, key=lambda each: each.active_at, default=None)
 
@@ -176,6 +188,7 @@ class BoundedConnections(WrappingFactory):
 
     def unregisterProtocol(self, p: Any) -> None:
         self.protocols.pop(p, None)
+        self.streams.discard(p)
         self._closing.pop(p, None)
 
     def close(self) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from functools import cache
 from importlib.resources import files
 from socket import gethostname
-from typing import Any
+from typing import Any, cast
 
 from twisted.internet.defer import CancelledError, Deferred, DeferredList, maybeDeferred, succeed
 from twisted.internet.interfaces import IListeningPort, IProtocolFactory, IReactorTime
@@ -448,6 +448,8 @@ class PacedResponse(PacedSender):
                 request.setHeader(name, value)
             if reply.kind == EVENTS:
                 stream_headers(request)
+                if not isinstance(body, bytes):
+                    cast(Any, request.transport).begin_stream()
             if reply.status == 415:
                 request.setHeader(b"accept-encoding", b"gzip")
             if reply.status == 401:

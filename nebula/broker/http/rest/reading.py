@@ -21,9 +21,11 @@ from nebula.records.record import Record
 CHUNK_BYTES = 256 << 10
 """Bytes that are fetched from a leader at once, and that are written out at once."""
 MAX_READERS = 64
-"""The maximum number of concurrent responses with lines or events."""
-USUAL_BATCH = 3 * MAX_READERS
-"""The divisor of the node's memory for a batch that all readers may hold at once."""
+"""The maximum number of concurrent responses with a range of lines."""
+MAX_BUSY_STREAMS = 32
+"""The streams that may work on large or compressed records at the same time."""
+USUAL_BATCH = 3 * (MAX_READERS + MAX_BUSY_STREAMS)
+"""The divisor of the node's memory for a batch that all of these may hold at once."""
 MAX_PARTITIONS_WITH_EVENT_IDS = 32
 """The number of partitions up to which every event has an ID.
 
@@ -56,6 +58,8 @@ class HttpReading:
     """The key of the wanted records; None: any."""
     turn_for: int | None = None
     """While the request is one of the few that may decode large batches: the partition for which it has waited."""
+    has_stream_turn: bool = False
+    """See `StreamTurns`."""
     stopped_at: Offset | None = None
     """The base offset of a large batch at which `records` has stopped for lack of a turn."""
 

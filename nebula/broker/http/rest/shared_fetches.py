@@ -7,23 +7,28 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.connection import Caller
+from nebula.broker.security.clients.authorizer import Authorizer
+from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.access.quotas import FETCHED, TIME
 
 
 class SharedFetches:
     """The fetches in flight, and the readers that wait for each.
 
-    Readers share a fetch only if they have the same user and address, so the same ACLs apply to them. Readers with a
-    quota never do, so that it charges each of them for what it receives.
+    Readers share a fetch only if they have the same user, and each may read the topic from its address. Readers with
+    a quota never do, so that it charges each of them for what it receives.
     """
 
-    def __init__(self, cluster: ClusterView, client_id: str) -> None:
-        self._cluster, self._client_id = cluster, client_id
+    def __init__(self, cluster: ClusterView, authorizer: Authorizer, client_id: str) -> None:
+        self._cluster, self._authorizer, self._client_id = cluster, authorizer, client_id
         self._waiting: dict[Hashable, list[Deferred[Any]]] = {}
 
-    def join(self, caller: Caller, request: Hashable, fetch: Callable[[], Coroutine[Any, Any, Any]]) -> Deferred[Any]:
+    def join(
+        self, caller: Caller, topic: str, request: Hashable, fetch: Callable[[], Coroutine[Any, Any, Any]]
+    ) -> Deferred[Any]:
         """The result of `fetch`, or of one in flight with an equal `request`. The result must not be modified."""
-        key = object() if self._has_quota(caller) else (caller.principal, caller.host, request)
+        shares = not self._has_quota(caller) and self._authorizer.may(caller, Operation.READ, Resource.TOPIC, topic)
+        key = (caller.principal, request) if shares else object()
         waiting = self._waiting.setdefault(key, [])
         waiting.append(result := Deferred[Any]())
         if len(waiting) == 1:

@@ -8,7 +8,7 @@ from twisted.internet.defer import Deferred, maybeDeferred, succeed
 
 from nebula.broker.admin.console_users import CredentialsRequired
 from nebula.broker.admin.source import EVENTS, RecordRequestRefused
-from nebula.broker.http.rest import reading, records, table_process
+from nebula.broker.http.rest import reading, records, stream_turns, table_process
 from nebula.cluster.access.quotas import AlterQuotas
 from nebula.cluster.commands import AddPartitions, CreateTopic, DeleteTopic
 from nebula.model import NebulaError
@@ -91,7 +91,7 @@ class RangeTests(ReadingCase):
             "limit=x",
             "partition=2",
             "from=soon",
-            "key=k",
+            "keys=k",
             "form=1&ignore_unknown",
             "values=%FF",
             "format=events&until=latest",
@@ -201,6 +201,37 @@ class StreamTests(ReadingCase):
         self.assertEqual(self.values(whole), "yz")
         self.next_piece(chosen)
         self.assertEqual(self.next_piece(chosen), ": still here\n\n")
+
+    def test_streams_have_their_own_limit(self):
+        """If this failed, open pages would keep a plain read out, or streams would be unlimited."""
+        self.patch(records, "MAX_READERS", 1)
+        self.patch(stream_turns, "MAX_STREAMS", 2)
+        self.serve(self.node.settings, self.node.peer_calls)
+        streams = [self.reply(f"{GET}?format=events&from=earliest&limit=1") for _ in range(2)]
+        for each in streams:
+            self.next_piece(each)
+        self.assertEqual((self.status(f"{GET}?format=events"), self.values(self.reply(GET))), (503, "abcx"))
+        self.body_of(streams[0])
+        self.assertEqual(self.status(f"{GET}?format=events"), 200)
+
+    def test_streams_take_turns_with_large_records(self):
+        """If this failed, streams would hold unlimited memory, or one that has waited would lose records."""
+        self.patch(stream_turns, "MAX_BUSY_STREAMS", 1)
+        self.patch(stream_turns, "SMALL_BYTES", 0)
+        self.serve(self.node.settings, self.node.peer_calls)
+        first, second = (self.reply(f"{GET}?format=events&from=earliest&limit=4") for _ in range(2))
+        self.assertIn('"a"', self.next_piece(first) + self.next_piece(first))
+        waiting = Deferred.fromCoroutine(read_all(second.body))
+        self.node.step_on()
+        self.assertNoResult(waiting)
+        self.body_of(first)
+        self.assertEqual(re.findall(rb'"value": ?"(\w)"', finish(self.node, waiting)), [b"a", b"b", b"c", b"x"])
+
+    def test_an_idle_stream_of_a_key_advances(self):
+        """If this failed, a browser would resume at a position that retention has deleted long ago."""
+        stream = self.reply(f"{GET}?format=events&from=earliest&key=k")
+        self.next_piece(stream)
+        self.assertRegex(self.next_piece(stream), r"^: still here\nid: 0:3,1:1@\w+\n\n$")
 
     def fetches_for_a_record(self, *users):
         """The number of fetches with which a stream of each user gets a new record."""
