@@ -8,6 +8,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
+from itertools import takewhile
 from typing import TYPE_CHECKING, Any, Self
 
 from nebula.client.checked_calls import as_converted, call, checked_call
@@ -18,6 +19,7 @@ from nebula.client.core.producing.outputs import CollectedOutputs, collect_for_l
 from nebula.client.core.records.building import Message
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.client.host import ClientHost, CoreCall
+from nebula.client.partition_hooks import run_hooks
 from nebula.client.started_tasks import LOOP_MARK, StartedTasks
 from nebula.errors.client import (
     ClientClosed,
@@ -96,11 +98,12 @@ class BaseRecords:
                 consumer.hold_outputs()
                 # A queue's member fetches only when it has finished all of its records.
                 await self._confirm_outputs(consumer, waits=isinstance(consumer, ShareGroupConsumer))
+                await run_hooks(self._host, consumer)  # even if none is due now, the loop may have left records for one
             records = await self._host.run(
                 lambda _deadline: consumer.records(max_records, timeout, mark), MAX_TIMEOUT_S, consumer.give_back
             )
             consumer.outputs.clear()  # other tasks have published them, while the program had no record
-            if records or not consumer.is_interrupted:
+            if records or not (consumer.is_interrupted or consumer.is_hook_due):
                 return records
 
     async def _let_tasks_begin(self) -> None:
@@ -154,6 +157,7 @@ class BaseRecords:
             found = [] if consumer.at_end else await self._read(DEFAULT_MAX_RECORDS, self._timeout, mark=False)
             if not found and isinstance(consumer, GroupConsumer):
                 await self._confirm_outputs(consumer, waits=True)
+                await run_hooks(self._host, consumer, revokes_all=True)  # the member is about to leave its group
         except ClientClosed:
             has_ended = self._closed if self._consumer is None else self._host.ends_loop(self._consumer)
             if has_ended:
@@ -161,7 +165,8 @@ class BaseRecords:
             raise
         if not found and consumer.outage.error is not None and not consumer.at_end:
             raise consumer.outage.error  # it is unknown whether more records exist
-        records = one_by_one(consumer, found)
+        has_hooks = isinstance(consumer, GroupConsumer) and consumer.hooks is not None
+        records = one_by_one(consumer, takewhile(lambda _: not consumer.is_hook_due, found) if has_hooks else found)
         self._records = records if self._tracer is None else self._tracer.processed(records)
         return bool(found)
 
@@ -296,14 +301,16 @@ class BaseRecords:
         leave_timeout = self._host.core.settings.timeout if timeout is None else timeout
         with suppress(ClientClosed, MadeBeforeFork):
             if isinstance(consumer, GroupConsumer):
-                await end_normally(self._host, [consumer], failed or handled)
-                await self._host.run(lambda _deadline: consumer.leave(leave_timeout), leave_timeout)
+                try:
+                    await end_normally(self._host, [consumer], failed or handled)
+                finally:
+                    await self._host.run(lambda _deadline: consumer.leave(leave_timeout), leave_timeout)
             else:
                 await self._host.do(consumer.close)
 
 
 async def end_normally(host: ClientHost, members: list[GroupConsumer], failed: BaseException | None) -> None:
-    """Tell the members that the program is closing them normally.
+    """Tell the members that the program is closing them normally, and call their `on_revoke`.
 
     Do nothing if it is handling an exception, `failed`.
     """
@@ -311,8 +318,10 @@ async def end_normally(host: ClientHost, members: list[GroupConsumer], failed: B
         return
     await host.let_tasks_begin()
     for member in members:
+        is_read_elsewhere = member.reader not in (None, threading.current_thread()) and member.reader.is_alive()
+        if not is_read_elsewhere:
+            await run_hooks(host, member, revokes_all=True)
         with suppress(ClientError):
-            is_read_elsewhere = member.reader not in (None, threading.current_thread()) and member.reader.is_alive()
             await host.do(partial(member.end_normally, is_read_elsewhere))
 
 

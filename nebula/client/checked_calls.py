@@ -201,7 +201,7 @@ CHECKS: dict[str, Check] = {
     "Isolation": _one_of("read_committed", "read_uncommitted"),
     "Mechanism": _one_of("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"),
     "SchemaKind": _one_of("avro", "json", "protobuf"), "RegistryUrls": _urls, "SSLContext": _ssl_context,
-    "Tracing": _tracing, "RecordKey": _key,
+    "Tracing": _tracing, "RecordKey": _key, "PartitionHook": _function,
     "Serializer": _serializer, "WorkerOrder": _one_of("auto", "key", "partition"),
     "NonNegativeSpan": _non_negative_span, "Duration": _span, "TopicOrder": _one_of("any", "strict"),
     "HandlerContext": _one_of("attempt", "thread"), "DeadLetterHook": _function, "ErrorTypes": check_error_types,

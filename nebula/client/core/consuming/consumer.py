@@ -29,7 +29,7 @@ SEARCH_CHECK_S = 0.05
 """Seconds between two checks of whether a loop whose timeout has expired still has records to search for its key."""
 
 
-def one_by_one(consumer: Consumer, records: list[Message]) -> Iterator[Message | None]:
+def one_by_one(consumer: Consumer, records: Iterable[Message]) -> Iterator[Message | None]:
     """Yield the result of `records(mark=False)`, one record at a time.
     A record counts as processed when the program asks for the next one.
     None interrupts the loop, because an output has failed; the iterator can be continued afterwards.
@@ -91,6 +91,8 @@ class Consumer:
         """The records that the program has published since it got its current input. Empty without a group."""
         self.is_interrupted = False
         """Whether the program must look at a failed output before it gets further records."""
+        self.is_hook_due = False
+        """Whether the program must run `on_assign` or `on_revoke` before it gets further records."""
         self.closed: ClientError | None = None
         self.error: ClientError | None = None
         """An error of the whole consumer; the next poll raises it."""
@@ -278,7 +280,7 @@ class Consumer:
         deadline = None if timeout is None else self._loop.now + timeout
         while True:
             found = self.poll(max_records, mark)
-            if found or self.at_end or self.is_interrupted:
+            if found or self.at_end or self.is_interrupted or self.is_hook_due:
                 return found
             waiting = self.wait()
             if deadline is not None:
@@ -338,6 +340,11 @@ class Consumer:
             if each.taken == last[tp].offset + 1 or each.done <= record.offset < each.taken:
                 each.seek(record.offset)
         self._fetcher.pump_soon()
+
+    def set_hook_due(self, is_due: bool) -> None:
+        self.is_hook_due = is_due
+        self._fetcher.pump_soon()
+        self._wake()
 
     def _wake(self) -> None:
         self.on_pollable()

@@ -84,6 +84,7 @@ class Fetcher:
                 each.error is not None
                 or each.fetching
                 or each.paused
+                or each.awaits_hook
                 or (each.stop is not None and each.fetch_at >= each.stop)
             ):
                 continue

@@ -68,6 +68,7 @@ class ReadPosition:
         "_is_undecodable",
         "_records",
         "again",
+        "awaits_hook",
         "base",
         "caught_up",
         "done",
@@ -146,6 +147,8 @@ class ReadPosition:
         self.caught_up: CaughtUp | None = None
         """The latest fetch that has reached the partition's end."""
         self.paused = False
+        self.awaits_hook = False
+        """Whether the program's `on_assign` has yet to return. Until then the partition counts as paused."""
         self.fetching = False
         self.error: ClientError | None = None
         """The error that the next poll raises. Fetching stops until then."""
@@ -268,7 +271,8 @@ class ReadPosition:
 
     @property
     def has_records(self) -> bool:
-        return not self.paused and self.limit > 0 and (bool(self._chunks) or self._at < len(self._records))
+        is_open = not self.paused and not self.awaits_hook and self.limit > 0
+        return is_open and (bool(self._chunks) or self._at < len(self._records))
 
     @property
     def has_reached_error(self) -> bool:

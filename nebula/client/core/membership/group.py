@@ -17,6 +17,7 @@ from nebula.client.core.consuming.positions import ReadPosition, Unconfirmed
 from nebula.client.core.consuming.starts import Start
 from nebula.client.core.loop import Alarm, Promise
 from nebula.client.core.membership.commits import CommittedOffset, Coordinator, commit, fetch_committed
+from nebula.client.core.membership.hooks import HookCall, PartitionHook, PartitionHooks
 from nebula.client.core.producing.outputs import Output
 from nebula.client.core.records.building import Message
 from nebula.errors.client import (
@@ -119,6 +120,8 @@ class GroupConsumer(Consumer):
         commit_on_close: bool | None = None,
         listener: RebalanceListener | None = None,
         end_earlier: Callable[[float], Awaitable[None]] | None = None,
+        on_assign: PartitionHook | None = None,
+        on_revoke: PartitionHook | None = None,
     ) -> None:
         """`start` is for partitions without a committed offset;
         `listener(assigned, revoked)` is called in the core's thread."""
@@ -136,6 +139,7 @@ class GroupConsumer(Consumer):
         self._auto_commit = auto_commit
         self.commit_on_close = commit_on_close
         self._listener = listener
+        self.hooks = PartitionHooks(self, on_assign, on_revoke) if on_assign or on_revoke else None
         self._end_earlier = end_earlier
         """Ends the open transaction of this client's predecessor, which may hold the group's offsets back."""
         self._stable = False
@@ -277,8 +281,10 @@ class GroupConsumer(Consumer):
     async def _hand_over(self, reads: Sequence[ReadPosition]) -> None:
         """Let the program finish its records of these partitions, and commit them.
         The caller must then give the partitions up."""
+        deadline = self._loop.now + DRAIN_SHARE * self._cluster.settings.rebalance_timeout
         if reads and not self._transactional:
             await self._drain(reads)
+        await self._await_on_revoke(reads, deadline)
         await self._commit_before_rebalance(reads)
 
     async def _commit_before_rebalance(self, reads: Sequence[ReadPosition]) -> None:
@@ -314,6 +320,37 @@ class GroupConsumer(Consumer):
             busy.update(filter(_has_pending_output, reads))
         return [each for each in reads if each in busy and each is self.positions.get(each.tp)]
 
+    async def _await_on_revoke(self, reads: Sequence[ReadPosition], deadline: float) -> None:
+        if (hooks := self.hooks) is None:
+            return
+        for each in reads:
+            each.revoke()
+        hooks.hand_over(reads)
+        while self.closed is None and not self.dropped and any(map(hooks.is_in_use, reads)):
+            if self._loop.now >= deadline:
+                self._cluster.environment.warn(f"{self._name} hands partitions over before on_revoke has returned")
+                return
+            await self._loop.sleep(OUTPUT_CHECK_S)
+
+    def begin_hook(self, revokes_all: bool) -> HookCall | None:
+        """The next call of a hook. A loop is between two records, so it gives back those that it has not reached."""
+        assert self.hooks is not None
+        if self.closed is not None:
+            return None
+        if self.worker is None:
+            for each in self.positions.values():
+                each.take_back()
+        elif not self.hooks.lost.isdisjoint(self.worker.busy_positions()):
+            return None
+        return self.hooks.begin(revokes_all)
+
+    async def wait_for_hook(self) -> bool:
+        """Wait until a worker has to run a hook. False: the consumer is closed."""
+        while True:
+            await self._loop.sleep(DROP_S)
+            if self.closed is not None or self.is_hook_due:
+                return self.closed is None
+
     def _notify_listener(self, assigned: list[TopicPartition], revoked: list[TopicPartition]) -> None:
         if self._listener is not None and (assigned or revoked):
             try:
@@ -339,6 +376,8 @@ class GroupConsumer(Consumer):
         self._taken_away = self._taken_away or self._has_uncommitted(gone)
         self.assign({tp: starts.get(tp, self._start) for tp in partitions}, self.reset)
         self._committed = {tp: offset for tp, offset in self._committed.items() if tp in self.positions}
+        if self.hooks is not None:
+            self.hooks.follow_positions()
         if self.worker is not None:
             self.worker.follow_positions()
 
@@ -595,6 +634,9 @@ class GroupConsumer(Consumer):
             deadline, give_up_at = self._loop.now + timeout, self._loop.now + timeout / 2
             while self._loop.now < give_up_at and any(map(_has_pending_output, self.positions.values())):
                 await self._loop.sleep(OUTPUT_CHECK_S)
+            if self.worker is not None and self.hooks is not None:
+                self.hooks.end_assignments()
+                await self._await_on_revoke(list(self.positions.values()), give_up_at)
             await self._commit_last(min(timeout, LAST_COMMIT))
             self._task.cancel()
             await self.membership.leave(deadline)
