@@ -17,6 +17,7 @@ from nebula.client.core.producing.outputs import AttemptScope
 from nebula.client.core.records.building import Message, is_decoding_error, knows_lock_lost
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.client.host import ClientHost
+from nebula.client.partition_hooks import serve_hooks
 from nebula.client.workers.direct import DirectFetcher
 from nebula.client.workers.handler import (
     Handler,
@@ -136,6 +137,8 @@ class HandlerPool:
             lambda created: created.stop(),
         )
         self._direct = DirectFetcher.of(host, source)
+        if source.consumer.hooks is not None:
+            self._cancels[source.consumer] = host.start(serve_hooks(host, source.consumer, source.stop))
         try:
             await self._serve(options.concurrency)
         except GeneratorExit:  # its event loop is gone, so nothing can be awaited

@@ -89,9 +89,7 @@ class GroupSource(BufferedSource[HandledOffsets]):
         self.consumer.poll(0, mark=False)  # it raises the consumer's errors, and continues fetching
         self.follow_positions()
         partition_count = len(self._progress) or 1
-        share = BufferShare(
-            -(-self.options.buffer // partition_count), -(-BUFFER_BYTES // partition_count)
-        )  # rounded up
+        share = BufferShare(-(-self.options.buffer // partition_count), -(-BUFFER_BYTES // partition_count))
         filling = reading = [each for each in self._progress.values() if each.position.limit]
         self._second_reader.poll(reading)
         while filling:  # in turns, because the oldest record in the backlog runs first
@@ -104,7 +102,7 @@ class GroupSource(BufferedSource[HandledOffsets]):
         if self._orders is None and any(each.retries or each.keys for each in reading):
             self._orders = self._loop.background(self._follow_orders())
         self.consumer.commit_soon()
-        return any(each.unfinished or each.keys for each in self._progress.values())
+        return any(each.unfinished or each.keys or each.position.awaits_hook for each in self._progress.values())
 
     def _has_fetched(self) -> bool:
         return bool(self._progress) and all(each.position.high >= 0 for each in self._progress.values())

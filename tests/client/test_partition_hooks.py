@@ -1,0 +1,121 @@
+"""`on_assign` and `on_revoke`, and topics that are read together."""
+
+import asyncio
+import time
+from itertools import islice
+
+from twisted.trial.unittest import SynchronousTestCase
+
+from nebula.errors import InvalidArgument
+from nebula.testing import Broker
+
+TIER = "quick"
+FAST = {"heartbeat_interval": 0.05, "fetch_max_wait": 0.05}
+
+
+class GroupCase(SynchronousTestCase):
+    def setUp(self):
+        self.broker = self.enterContext(Broker(group_initial_delay=0.0))
+        self.client, self.events = self.broker.client(**FAST), []
+        self.client.create_topic("t", 1)
+        self.client.publish_many("t", [(None, str(number)) for number in range(10)])
+
+    def hooks(self, starts=None):
+        def on_assign(partitions):
+            self.events.append(("assign", *(tp.partition for tp in partitions)))
+            return starts
+
+        def on_revoke(partitions):
+            self.events.append(("revoke", *(tp.partition for tp in partitions)))
+
+        return {"group": "g", "on_assign": on_assign, "on_revoke": on_revoke}
+
+
+class LoopTests(GroupCase):
+    def test_a_stored_offset(self):
+        """If this failed, a program would not continue at its own offset, or not learn that its loop has ended."""
+        for protocol, starts, first in ("classic", {("t", 0): 8, ("u", 0): 1}, 8), ("consumer", {("t", 0): 7}, 7):
+            self.events.clear()
+            with self.client.consume("t", protocol=protocol, **self.hooks(starts)) as records:
+                self.events += (each.offset for each in islice(records, 10 - first))
+                records.commit()
+            self.assertEqual(self.events, [("assign", 0), *range(first, 10), ("revoke", 0)])
+
+    def test_a_loop_that_times_out(self):
+        """If this failed, state would stay unsaved when the member leaves, or a second loop would lack its state."""
+        records = self.client.consume("t", timeout=0.5, **self.hooks())
+        self.assertEqual((len(list(records)), self.events), (10, [("assign", 0), ("revoke", 0)]))
+        self.client.publish("t", None, "10")
+        self.assertEqual((next(iter(records)).offset, self.events[2:]), (10, [("assign", 0)]))
+
+    def test_a_failing_hook(self):
+        """If this failed, a program whose database is down would get records from the wrong offset."""
+        results = iter([ZeroDivisionError, {("t", 0): -1}, [5], {("t", 0): 5}])
+
+        def on_assign(_partitions):
+            if (result := next(results)) is ZeroDivisionError:
+                raise result
+            return result
+
+        records = self.client.consume("t", group="g", on_assign=on_assign, commit_on_close=False)
+        for error in ZeroDivisionError, InvalidArgument, InvalidArgument:
+            self.assertRaises(error, records.poll, 10)
+        self.assertEqual(records.poll(10)[0].offset, 5)
+
+    def test_a_rebalance_between_records(self):
+        """If this failed, a hook would wait for all fetched records, or the records behind it would be lost."""
+        self.client.add_partitions("t", 2)
+        self.client.publish_many("t", [(None, "x")] * 10, partition=1)
+        options, seen = {"group": "g", "assignors": "cooperative-sticky", "commit_on_close": True}, []
+
+        def on_revoke(partitions):
+            time.sleep(0.2)
+            self.events.append((partitions, other.assignment(), len(seen)))
+
+        records = self.client.consume("t", on_revoke=on_revoke, **options)
+        loop = iter(records)
+        seen.append(next(loop))
+        other = self.broker.client(**FAST).consume("t", **options)
+        while not records._consumer.is_hook_due:
+            time.sleep(0.01)
+        seen += islice(loop, 9)
+        self.assertEqual(self.events, [([("t", 1)], [], 1)])
+        self.assertEqual([each[1:3] for each in seen], [(0, offset) for offset in range(10)])
+        self.assertEqual([each[1:3] for each in other.poll(10)], [(1, offset) for offset in range(10)])
+
+
+class WorkerTests(GroupCase):
+    def test_a_stored_offset(self):
+        """If this failed, a worker would run handlers before its state is loaded, or stop without saving it."""
+        self.client.run(lambda each: self.events.append(each.offset), "t", timeout=0.2, **self.hooks({("t", 0): 8}))
+        self.assertEqual(self.events, [("assign", 0), 8, 9, ("revoke", 0)])
+        self.assertEqual(list(self.client.group_offsets("g").values()), [10])
+
+    def test_a_failing_hook(self):
+        """If this failed, a worker would hang, or run without its state."""
+        self.assertRaises(
+            ZeroDivisionError, self.client.run, self.events.append, "t", group="g", on_assign=lambda _: 1 / 0
+        )
+        self.assertEqual(self.events, [])
+
+    def test_asyncio(self):
+        """If this failed, the result of a hook that is a coroutine would be ignored."""
+
+        async def on_assign(partitions):
+            await asyncio.sleep(0.01)
+            return dict.fromkeys(partitions, 9)
+
+        async def main():
+            async with self.broker.aio_client(**FAST) as client:
+                await client.run(self.events.append, "t", group="a", on_assign=on_assign, timeout=0.2)
+                async with client.consume("t", group="b", on_assign=on_assign, commit_on_close=True) as records:
+                    self.events += await records.poll(10)
+
+        asyncio.run(main())
+        self.assertEqual([each.offset for each in self.events], [9, 9])
+
+    def test_refusals(self):
+        """If this failed, a hook would be ignored."""
+        self.assertRaises(InvalidArgument, self.client.consume, "t", on_assign=print)
+        self.assertRaises(InvalidArgument, self.client.consume, "t", group="g", protocol="share", on_revoke=print)
+        self.assertRaises(InvalidArgument, self.client.consume, "t", group="g", on_assign=3)
