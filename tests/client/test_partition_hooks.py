@@ -6,7 +6,7 @@ from itertools import islice
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.errors import InvalidArgument
+from nebula.errors import InvalidArgument, Retry
 from nebula.testing import Broker
 
 TIER = "quick"
@@ -119,3 +119,54 @@ class WorkerTests(GroupCase):
         self.assertRaises(InvalidArgument, self.client.consume, "t", on_assign=print)
         self.assertRaises(InvalidArgument, self.client.consume, "t", group="g", protocol="share", on_revoke=print)
         self.assertRaises(InvalidArgument, self.client.consume, "t", group="g", on_assign=3)
+
+
+class TwoTopicTests(GroupCase):
+    def setUp(self):
+        super().setUp()
+        for topic in "orders", "payments":
+            self.client.create_topic(topic, 2)
+
+    def test_a_key_keeps_its_order(self):
+        """If this failed, a replay would run payments before their orders, or both at once."""
+        for topic, delay in ("payments", 3), ("orders", 0):
+            for first in range(0, 300, 50):
+                rows = [(str(n), "", (), 1000 + n + delay * (n % 2)) for n in range(first, first + 50)]
+                self.client.publish_many(topic, rows)
+        seen = {}
+
+        def handle(record):
+            seen.setdefault(record.key, []).append(record.topic)
+            time.sleep(0)
+            seen[record.key].append("end")
+
+        worker = self.broker.client(partition_fetch_bytes=1, **FAST)
+        worker.run(handle, ["orders", "payments"], group="g", concurrency=8, buffer=40, timeout=0.3)
+        self.assertEqual(list(seen.values()), [["orders", "end", "payments", "end"]] * 300)
+
+    def test_a_waiting_key_keeps_its_order(self):
+        """If this failed, payments would overtake the orders that were dropped behind a failed one, or be lost."""
+        keys = ["bad"] * 200 + [str(n) for n in range(100)]
+        self.client.publish_many("orders", [(key, str(n), (), 1000 + n) for n, key in enumerate(keys)])
+        self.client.publish_many("payments", [("bad", str(n), (), 1000 + n) for n in range(300, 320)])
+        seen, others = [], set()
+
+        def handle(record):
+            if record.key != b"bad":
+                others.add(record.key)
+            elif len(others) < 100:
+                raise Retry(0.05)
+            else:
+                seen.append(int(record.value))
+
+        self.client.run(handle, ["orders", "payments"], group="g", concurrency=4, buffer=40, attempts=1000, timeout=1.5)
+        self.assertEqual(seen, [*range(200), *range(300, 320)])
+
+    def test_partitions_are_assigned_together(self):
+        """If this failed, one member would get a key's orders, and another its payments."""
+        for protocol in "classic", "consumer":
+            members = [self.client.consume(["orders", "payments"], group=protocol, protocol=protocol) for _ in range(2)]
+            deadline = time.monotonic() + 20
+            while [len(each.assignment()) for each in members] != [2, 2] and time.monotonic() < deadline:
+                time.sleep(0.02)
+            self.assertEqual(sorted([tp.partition for tp in each.assignment()] for each in members), [[0, 0], [1, 1]])

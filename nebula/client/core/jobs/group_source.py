@@ -2,6 +2,10 @@
 
 A failed record waits in the worker, because the later records of its key must wait behind it. If those fill the
 buffer, they are dropped and read again later: see `nebula.client.core.jobs.progress`.
+
+Topics with equal partition counts have a key in the same partition. So these partitions enter the backlog together, in
+the order of their records' timestamps. Otherwise a replay would run all payments before their orders. For the same
+reason, a partition stops at a record whose key has dropped records in one of the others.
 """
 
 import math
@@ -14,7 +18,7 @@ from nebula.client.core.jobs.job import FINISHED, SETTLED, WAITING, AttemptHisto
 from nebula.client.core.jobs.orders import follow_orders
 from nebula.client.core.jobs.policy import KeyDelay, WaitingPlace, choose_wait, used_by_delay
 from nebula.client.core.jobs.progress import BufferShare, HandledOffsets
-from nebula.client.core.jobs.second_reader import TAKE_RECORDS, SecondReader
+from nebula.client.core.jobs.second_reader import SecondReader
 from nebula.client.core.jobs.source import RANK_STEP, BufferedSource, SourceOptions
 from nebula.client.core.loop import LoopTimer, Task
 from nebula.client.core.membership.commits import CommittedOffset
@@ -36,7 +40,7 @@ SLOW_S = 1.0
 MAX_DELAYED_KEYS = 10_000
 """The keys whose delay by a dead letter is remembered."""
 ORDERING_KEYS: dict[str | None, Callable[[Message], Hashable]] = {
-    "key": lambda record: None if record.key is None else (record.topic, record.partition, record.key),
+    "key": lambda record: record.key,
     "partition": lambda record: (record.topic, record.partition),
     None: lambda _record: None,
 }
@@ -47,32 +51,36 @@ GroupJob = FetchedJob[HandledOffsets]
 class GroupSource(BufferedSource[HandledOffsets]):
     """The jobs of a consumer group's member. It is the consumer's `WorkerProgress`."""
 
-    def __init__(self, cluster: Cluster, consumer: GroupConsumer, options: SourceOptions) -> None:
+    def __init__(
+        self, cluster: Cluster, consumer: GroupConsumer, options: SourceOptions, topics: Sequence[str]
+    ) -> None:
         super().__init__(cluster, consumer, options)
         self._progress: dict[TopicPartition, HandledOffsets] = {}
         self._starts: dict[TopicPartition, CommittedOffset] = {}
         """The group's commits for partitions that are about to be assigned."""
         self._key_of = ORDERING_KEYS[options.order]
+        self._merged = list(dict.fromkeys(topics)) if options.order == "key" and options.ranks is None else []
+        """The topics whose records are ordered by time. Among equal times, the first topic comes first."""
         self._second_reader = SecondReader(cluster, consumer, self.pump_soon)
         self._running_since: dict[GroupJob, float] = {}
         """When each taken job was first seen beside a full buffer."""
         self._next_hold_check = 0.0
         self._delays: dict[Hashable, KeyDelay] = {}
-        """For each ordering key, the delay by its latest dead letter. Handlers add and read these."""
+        """For each partition and ordering key, the delay by its latest dead letter. Handlers add and read these."""
         self._pauses: dict[GroupJob, LoopTimer] = {}
         """For each paused job, the timer that ends its pause."""
         self._orders: Task[None] | None = None
         consumer.worker = self
 
     def history(self, job: GroupJob, now: float) -> AttemptHistory:
-        delay, rules = self._delays.get(job.key), self.options.rules
+        delay, rules = self._delays.get((job.partition.position.tp, job.key)), self.options.rules
         if delay is None or rules is None or job.history.failing_since is not None or job.record.offset >= delay.end:
             return job.history
         return job.history._replace(failing_since=now - used_by_delay(rules, delay, job.record.timestamp))
 
     def note_dead_letter(self, job: GroupJob, now: float) -> None:
         if job.key is not None and (since := job.history.failing_since) is not None:
-            self._delays[job.key] = KeyDelay(
+            self._delays[job.partition.position.tp, job.key] = KeyDelay(
                 now - since, self._cluster.environment.wall_ms(), job.partition.position.high
             )
             if len(self._delays) > MAX_DELAYED_KEYS:
@@ -93,7 +101,9 @@ class GroupSource(BufferedSource[HandledOffsets]):
         filling = reading = [each for each in self._progress.values() if each.position.limit]
         self._second_reader.poll(reading)
         while filling:  # in turns, because the oldest record in the backlog runs first
-            filling = [each for each in filling if self._admit(each, share)]
+            moved = [each for each in filling if self._admit(each, share)]
+            numbers = {each.position.tp.partition for each in moved}  # these partitions of other topics may go on
+            filling = [each for each in filling if each.position.tp.partition in numbers]
         for each in reading:
             if each.keys:
                 self._serve_waiting_keys(each, share)
@@ -108,17 +118,33 @@ class GroupSource(BufferedSource[HandledOffsets]):
         return bool(self._progress) and all(each.position.high >= 0 for each in self._progress.values())
 
     def _admit(self, progress: HandledOffsets, share: BufferShare) -> bool:
-        """Move some of a partition's fetched records into the backlog. Returns whether more may follow."""
-        if not progress.fetched:
-            progress.fetched += progress.position.take(TAKE_RECORDS, mark=True)
-            if not progress.fetched:
-                return False
-        self._add(progress, progress.admit(share))
-        return not progress.fetched
+        """Move some of a partition's fetched records into the backlog. Returns whether it has moved any."""
+        if not progress.refill():
+            return False
+        count = len(progress.fetched)
+        self._add(progress, progress.admit(share, *self._turn_of(progress.position.tp)))
+        return len(progress.fetched) < count
+
+    def _turn_of(self, tp: TopicPartition) -> tuple[float, set[bytes]]:
+        """The timestamp, and the digests of the keys, at which a partition waits for the same one of other topics."""
+        end_ms, behind, count_of = math.inf, set[bytes](), self._cluster.metadata.partitions
+        if len(self._merged) > 1 and tp.topic in self._merged:
+            is_later_topic = False
+            for topic in self._merged:
+                other = self._progress.get(TopicPartition(topic, tp.partition))
+                if topic == tp.topic:
+                    is_later_topic = True
+                elif other is not None and other.position.limit and count_of(topic) == count_of(tp.topic):
+                    end_ms = min(end_ms, other.next_timestamp() + is_later_topic)
+                    behind.update(other.keys_behind())
+        return end_ms, behind
 
     def _serve_waiting_keys(self, progress: HandledOffsets, share: BufferShare) -> None:
+        behind = len(progress.keys_behind())
         while (records := self._second_reader.read(progress, share)) is not None:
             self._add(progress, records)
+        if len(progress.keys_behind()) < behind:  # another topic may have stopped at such a key
+            self.pump_soon()
         progress.release_keys()
 
     def _let_keys_wait(self, full: set[HandledOffsets], share: BufferShare) -> None:
@@ -132,7 +158,8 @@ class GroupSource(BufferedSource[HandledOffsets]):
         slow = [job for job, since in self._running_since.items() if is_idle and now - since >= SLOW_S]
         held = defaultdict[HandledOffsets, list[list[Message]]](list)
         for job in (*backlog.paused(), *slow):
-            if job.key is not None and job.partition in full and (jobs := backlog.with_blocked(job)):
+            jobs = backlog.with_blocked(job) if job.key is not None and job.partition in full else []
+            if jobs and all(each.partition is job.partition for each in jobs):  # a position covers one partition
                 held[job.partition].append([each.record for each in jobs])
         for progress, keys in held.items():
             for records in progress.choose_waiting(keys, share):

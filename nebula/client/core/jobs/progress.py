@@ -28,8 +28,9 @@ The waiting keys share a second buffer as large as the first. So memory and comm
 is full.
 """
 
+import math
 from collections import deque
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
 from nebula.client.core.consuming.positions import ReadPosition
@@ -47,6 +48,8 @@ GAPS_PER_KEY = 3
 """The listed records that take as much space in a commit as a key's position."""
 STOPPED_S = 5.0
 """Seconds without room for the next record after which a commit says so."""
+TAKE_RECORDS = 500
+"""The number of records that are moved into the backlog at once, while handlers wait for its lock."""
 MIN_KEY_RECORDS = 100
 """The least share of a waiting key in the buffer. Each refill can cost a fetch."""
 
@@ -136,9 +139,27 @@ class HandledOffsets:
 
     # The first reader.
 
-    def admit(self, share: BufferShare) -> list[Message]:
+    def refill(self) -> bool:
+        """Take more records from the position if none are left. Returns whether there are any."""
+        if not self.fetched and self.position.has_records:
+            self.fetched += self.position.take(TAKE_RECORDS, mark=True)
+        return bool(self.fetched)
+
+    def next_timestamp(self) -> float:
+        """The timestamp of the next record: infinity if the partition has none, and -infinity if that is unknown."""
+        if self.refill():
+            return self.fetched[0].timestamp
+        position = self.position
+        is_at_end = position.caught_up is not None and position.caught_up.offset == position.fetch_at
+        return math.inf if is_at_end else -math.inf
+
+    def keys_behind(self) -> list[bytes]:
+        """The digests of the waiting keys that have records before the frontier which are not in memory."""
+        return [digest for digest, key in self.keys.items() if key.unread is not None and key.unread < self.frontier]
+
+    def admit(self, share: BufferShare, before_ms: float = math.inf, behind: Collection[bytes] = ()) -> list[Message]:
         """Mark fetched records as unfinished and return them, as long as the backlog stays within its share and a
-        commit can describe it.
+        commit can describe it. Stop at a timestamp from `before_ms` on, and at a key whose digest is in `behind`.
         """
         fetched, unfinished, keys, admitted = self.fetched, self.unfinished, self.keys, []
         (max_records, max_bytes), (max_bits, max_gaps) = share, _listable(len(keys))
@@ -146,6 +167,8 @@ class HandledOffsets:
         while fetched:
             record = fetched[0]
             offset = record.offset
+            if record.timestamp >= before_ms or (behind and key_digest(record.key or b"") in behind):
+                break
             if keys and (key := self.waiting_key(record)) is not None:
                 if self._pass_to_key(key, record, key_share):
                     admitted.append(record)

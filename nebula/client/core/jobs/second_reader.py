@@ -6,13 +6,10 @@ from dataclasses import dataclass, field
 
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.consuming.consumer import Consumer
-from nebula.client.core.jobs.progress import BufferShare, HandledOffsets
+from nebula.client.core.jobs.progress import TAKE_RECORDS, BufferShare, HandledOffsets
 from nebula.client.core.membership.group import GroupConsumer
 from nebula.client.core.records.building import Message
 from nebula.model import Offset
-
-TAKE_RECORDS = 500
-"""The number of records that are moved into the backlog at once, while handlers wait for its lock."""
 
 
 @dataclass(slots=True)
