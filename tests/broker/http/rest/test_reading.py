@@ -206,7 +206,7 @@ class StreamTests(ReadingCase):
         """If this failed, open pages would keep a plain read out, or streams would be unlimited."""
         self.patch(records, "MAX_READERS", 1)
         self.patch(stream_turns, "MAX_STREAMS", 2)
-        self.serve(self.node.settings, self.node.peer_calls)
+        self.rest._records._streams = stream_turns.StreamTurns()
         streams = [self.reply(f"{GET}?format=events&from=earliest&limit=1") for _ in range(2)]
         for each in streams:
             self.next_piece(each)
@@ -218,10 +218,10 @@ class StreamTests(ReadingCase):
         """If this failed, streams would hold unlimited memory, or one that has waited would lose records."""
         self.patch(stream_turns, "MAX_BUSY_STREAMS", 1)
         self.patch(stream_turns, "SMALL_BYTES", 0)
-        self.serve(self.node.settings, self.node.peer_calls)
+        self.rest._records._streams = stream_turns.StreamTurns()
         first, second = (self.reply(f"{GET}?format=events&from=earliest&limit=4") for _ in range(2))
         self.assertIn('"a"', self.next_piece(first) + self.next_piece(first))
-        waiting = Deferred.fromCoroutine(read_all(second.body))
+        waiting = Deferred.fromCoroutine(read_all(second))
         self.node.step_on()
         self.assertNoResult(waiting)
         self.body_of(first)
