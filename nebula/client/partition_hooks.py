@@ -26,7 +26,11 @@ async def run_hooks(host: ClientHost, consumer: GroupConsumer, revokes_all: bool
     async def begin(_deadline: float) -> HookCall | None:
         return consumer.begin_hook(revokes_all)
 
-    while (call := await host.run(begin, MAX_TIMEOUT_S, lambda unwanted: unwanted and hooks.cancel())) is not None:
+    def give_back(call: HookCall | None) -> None:
+        if call is not None:
+            hooks.cancel()
+
+    while (call := await host.run(begin, MAX_TIMEOUT_S, give_back)) is not None:
         starts = None
         try:
             starts = await _call(host, hooks, call)

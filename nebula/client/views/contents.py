@@ -45,6 +45,7 @@ class LastRecords:
         """Apply records that have keys."""
         rows, add = self._rows, self._add
         has_no_history = not self._tombstones and not self._scattered
+        row: Row
         for row in map(tuple, records):
             # The first branch only saves a call for the usual record.
             if has_no_history and row[VALUE] is not None:

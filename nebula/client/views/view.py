@@ -402,7 +402,7 @@ class ViewChanges[V]:
         view = self._view
         with suppress(ClientClosed):
             view._current  # noqa: B018  # it raises if the view does not follow its topic
-            if self._keys or await view._host.run(
+            if len(self._keys) > 0 or await view._host.run(
                 lambda deadline: view._progress.until(lambda: self._keys or view._stopped, deadline), self._timeout
             ):
                 view._current  # noqa: B018
