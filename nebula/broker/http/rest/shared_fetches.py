@@ -7,9 +7,13 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.connection import Caller
+from nebula.broker.process.clock import Clock
 from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.access.quotas import FETCHED, TIME
+
+WAKES_PER_TURN = 100
+"""The readers that get a result in one reactor turn. Thousands at once would stall the node."""
 
 
 class SharedFetches:
@@ -19,8 +23,9 @@ class SharedFetches:
     a quota never do, so that it charges each of them for what it receives.
     """
 
-    def __init__(self, cluster: ClusterView, authorizer: Authorizer, client_id: str) -> None:
+    def __init__(self, cluster: ClusterView, authorizer: Authorizer, clock: Clock, client_id: str) -> None:
         self._cluster, self._authorizer, self._client_id = cluster, authorizer, client_id
+        self._clock = clock
         self._waiting: dict[Hashable, list[Deferred[Any]]] = {}
 
     def join(
@@ -40,5 +45,10 @@ class SharedFetches:
         return bool(quotas.rows) and any(quotas.find(key, user, self._client_id) for key in (FETCHED, TIME))
 
     def _deliver(self, outcome: object, key: Hashable) -> None:
-        for each in self._waiting.pop(key):
+        self._wake(self._waiting.pop(key), outcome)
+
+    def _wake(self, waiting: list[Deferred[Any]], outcome: object) -> None:
+        if len(waiting) > WAKES_PER_TURN:
+            self._clock.callLater(0, self._wake, waiting[WAKES_PER_TURN:], outcome)
+        for each in waiting[:WAKES_PER_TURN]:
             each.callback(outcome)  # a Failure too
