@@ -43,6 +43,24 @@ class KafkaTests(TestCase):
         """Run `work` in a thread, because a blocking client must not stall the test's reactor."""
         await threads.deferToThread(work)
 
+    def test_a_view(self) -> Any:
+        """If this failed, a view could not load or follow a topic of Kafka, or notice that it was replaced."""
+
+        def work() -> None:
+            client = self.blocking()
+            client.create_topic("viewed", 2, 1, {"cleanup.policy": "compact"})
+            client.publish_many("viewed", [("a", "1"), ("b", "2")])
+            with client.view("viewed") as view:
+                view.wait_for(client.publish_many("viewed", [("a", None), ("c", "3")]))
+                self.assertEqual((view.copy(), view.stale_for < 5), ({"b": 2, "c": 3}, True))
+                client.delete_topic("viewed")
+                eventually("the topic is gone", lambda: "viewed" not in client.topics())
+                client.create_topic("viewed", 1, 1)
+                self.blocking().publish("viewed", "d", "4")
+                eventually("the view has the new topic", lambda: view.copy() == {"d": 4})
+
+        return defer.Deferred.fromCoroutine(self.in_thread(work))
+
     def test_publish_and_consume(self) -> Any:
         """If this failed, NebulaClient could not be used with a Kafka cluster."""
 

@@ -46,6 +46,7 @@ PROGRAMS = tuple(
         "tests.md",
         "transactions.md",
         "twisted.md",
+        "views.md",
     )
 )
 
