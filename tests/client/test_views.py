@@ -9,7 +9,7 @@ from uuid import uuid4
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.views import reading
-from nebula.errors import ClientClosed, InvalidArgument, NoSuchTopic, TimedOut, UndecodableRecord
+from nebula.errors import ClientClosed, Conflict, InvalidArgument, NoSuchTopic, TimedOut, UndecodableRecord
 from nebula.testing import Broker
 
 TIER = "quick"
@@ -172,6 +172,69 @@ class TopicChangeTests(ViewCase):
         self.writer.delete_topic("t")
         self.assertRaises(TimedOut, view.wait_for, {"partition": 0, "offset": 9}, timeout=0.4)
         self.assertEqual((view["a"], view.stale_for > 0.3, view.outage is not None), (1, True, True))
+
+
+class UpdateTests(ViewCase):
+    def test_a_conflict(self):
+        """If this failed, an update would overwrite another writer's record, or fail for that of another key."""
+        view, seen = self.view(), []
+
+        def increment(value):
+            if not seen:
+                self.publish("a", "10")
+            self.publish("other", "1", partition=self.client.partition_for("t", "a"))
+            seen.append(value)
+            return str((value or 0) + 1)
+
+        view.update("a", increment)
+        self.assertEqual((view["a"], seen[0], seen[-1]), (11, None, 10))
+        version = view.entry("a").version
+        self.publish("a", "12", if_version=version)
+        self.assertRaises(Conflict, self.publish, "a", "13", if_version=version)
+
+    def test_several_events_or_none(self):
+        """If this failed, a list of events would be stored as one, or None would delete the key."""
+        view = self.view(fold=appended)
+        self.assertEqual(view.update("a", lambda _state: ["1", "2"])["offset"], 1)
+        self.assertEqual((view.update("a", lambda _state: None), view["a"]), (None, "12"))
+        self.assertRaises(ZeroDivisionError, view.update, "a", lambda _state: 1 / 0)
+
+    def test_a_refusal_from_an_old_state(self):
+        """If this failed, a withdrawal would be refused although a deposit was acknowledged before it."""
+        view = self.view(fold=appended)
+
+        def needs_a_state(state):
+            if state is None:
+                self.publish("a", "1")
+                raise LookupError
+            return "2"
+
+        view.update("a", needs_a_state)
+        self.assertEqual(view["a"], "12")
+
+    def test_unexpected_partitions(self):
+        """If this failed, an update would split a key, or check a partition that lacks some of its records."""
+        view, home = self.view(fold=appended), self.client.partition_for("t", "a")
+        view.wait_for(self.publish("a", "1", partition=1 - home))
+        self.assertEqual(view.update("a", lambda _state: "2")["partition"], 1 - home)
+        view.wait_for(self.publish("a", "3", timestamp_ms=int(time.time() * 1000) + 5))
+        self.assertRaises(InvalidArgument, view.update, "a", lambda _state: "4")
+        self.writer.add_partitions("t", 7)
+        for key in "bcde":
+            self.assertEqual(view.update(key, lambda _state: "1")["partition"], self.writer.partition_for("t", key))
+
+    def test_asyncio(self):
+        """If this failed, concurrent tasks would lose updates, or their conflicts would count as lost records."""
+
+        async def increment(value):
+            return str((value or 0) + 1)
+
+        async def main():
+            async with self.broker.aio_client() as client, client.view("t") as view:
+                await asyncio.gather(*(view.update("a", increment) for _ in range(8)))
+                return view["a"]
+
+        self.assertEqual(asyncio.run(main()), 8)
 
 
 class MissedTombstoneTests(ViewCase):

@@ -7,30 +7,39 @@ import os
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, ItemsView, Iterator, Mapping, Sequence, ValuesView
 from contextlib import suppress
+from functools import partial
 from operator import itemgetter
 from typing import Any, NamedTuple, Self
 from weakref import ref
 
-from nebula.client.checked_calls import at_once, call, checked_call
+from nebula.client.checked_calls import at_once, call, checked_call, checks_itself
+from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.producing.batches import Published
+from nebula.client.core.producing.versions import Version
 from nebula.client.core.records.building import Message, RecordKey, encoded
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.client.host import ClientHost
 from nebula.client.serialization.serializers import decode, undecodable
 from nebula.client.views.contents import KEY, FailedFold, FoldedStates, LastRecords
-from nebula.client.views.reading import STEP_RECORDS, Outdated, Progress, TopicPass, committed_ends
+from nebula.client.views.reading import STEP_RECORDS, Outdated, Progress, TopicPass, committed_ends, count_partitions
 from nebula.errors.client import (
     BlockedByTransaction,
     ClientClosed,
     ClientError,
+    Conflict,
+    InvalidArgument,
     MadeBeforeFork,
     NoSuchTopic,
     RegistryUnavailable,
     TimedOut,
+    TransactionMisuse,
 )
+from nebula.records.partitioner import partition_of
 
 MAX_LOGGED_FAILURES = 10
 """The keys whose failed folds a view logs. A wrong function fails for every key."""
+CONFLICT_WAIT_S = 0.5
+"""How long an update waits for the record that has caused its conflict. That may never be committed."""
 ABSENT: Any = object()
 
 
@@ -82,6 +91,16 @@ class ValueDecoder:
         return decode(record, "value", schema, framed[1], into)
 
 
+@fields_in_help
+class Entry(NamedTuple):
+    """A key's value in a view, and the version on which an append can depend."""
+
+    value: Any
+    """The value or state; None if the view does not have the key."""
+    version: Version
+    """The argument `if_version` of `publish`."""
+
+
 class Loaded(NamedTuple):
     """A pass, and the contents that it fills."""
 
@@ -108,6 +127,8 @@ class BaseView[V](Mapping[str, V]):
         self._stopped: BaseException | None = None
         """The reason why the view no longer follows its topic."""
         self._followers: list[ref[ViewChanges[V]]] = []
+        self._known_partitions = 0
+        """The number of partitions when an update last made the view catch up with all."""
         self._failed_folds = 0
         self._has_warned_of_keys = False
 
@@ -160,6 +181,118 @@ class BaseView[V](Mapping[str, V]):
         """The values of `copy`."""
         return self.copy().values()
 
+    # Appends that depend on a key.
+
+    @checked_call
+    @checks_itself
+    def entry(self, key: RecordKey) -> Entry:
+        """A key's value with its version. A key that the view does not have has a version too.
+
+        :raises nebula.errors.InvalidArgument: the key has records in several partitions, so no leader can check it.
+        """
+        contents, data = self._current.contents, _key_bytes(key)
+        # In this order, a record that is applied meanwhile causes a conflict.
+        offsets, partitions, stored = contents.offsets, contents.partitions_of(data), contents.stored.get(data)
+        if len(partitions) > 1:
+            raise InvalidArgument(
+                f"the key {key!r} has records in the partitions {partitions} of {self._topic}, so it has no version: "
+                "publish a tombstone to each of them, and then its records to one"
+            )
+        partition = partitions[0] if partitions else partition_of(data, len(offsets))
+        version = Version(contents.topic_id, partition, offsets.get(partition, 0))
+        return Entry(None if stored is None else contents.value_of(stored), version)
+
+    @call
+    async def update(
+        self, key: RecordKey, function: Callable[[Any], Any], *, timeout: float | None = None
+    ) -> Published | None:
+        """Publish ``function(value)`` for a key, unless the key has changed meanwhile. Then call it again.
+
+        Returns the result of the last record once the view has applied it, or None if nothing was published.
+
+        :param function: takes the key's value or state, or None. It returns the record's value, or None to publish
+            nothing. With `fold`, a list is several events, of which all or none are stored.
+        :raises nebula.errors.Conflict: the key has changed in each attempt until the timeout.
+        :raises nebula.errors.DeliveryUnknown: the record may have been stored.
+        """
+        if not callable(function):
+            raise invalid_argument("function", function, "a function that takes the key's value")
+        host = self._host
+        if host.core.producer.transactions is not None:
+            raise TransactionMisuse("an update uses no transactions: use a client without transactional_id")
+        deadline = host.now() + (host.core.settings.timeout if timeout is None else timeout)
+        while True:
+            values, version = await self._decide(key, function, deadline)
+            if not values:
+                return None
+            try:
+                published = await self._append(key, values, version, None if timeout is None else deadline - host.now())
+            except Conflict:
+                if host.now() >= deadline:
+                    raise
+                await self._wait_for_change(version)
+                continue
+            with suppress(ClientError):  # the record is stored, so the update has not failed
+                await _wait_for(self, published, timeout=max(0.0, deadline - host.now()))
+            return published
+
+    async def _decide(
+        self, key: RecordKey, function: Callable[[Any], Any], deadline: float
+    ) -> tuple[list[Any], Version]:
+        """The values to publish, and their version.
+
+        No leader checks a decision to publish nothing, or to raise an exception. So that counts only if the view has
+        had all committed records.
+        """
+        if key not in self:
+            await self._notice_added_partitions(deadline)
+        value, version = self.entry(key)
+        try:
+            if values := await self._values_from(function, value):
+                return values, version
+        except Exception:
+            if await self._is_latest(key, version, deadline):
+                raise
+        else:
+            if await self._is_latest(key, version, deadline):
+                return [], version
+        value, version = self.entry(key)
+        return await self._values_from(function, value), version
+
+    async def _values_from(self, function: Callable[[Any], Any], value: Any) -> list[Any]:
+        result = function(value)
+        if not self._host.blocks and inspect.isawaitable(result):
+            result = await result
+        if self._fold is not None and isinstance(result, list | tuple):
+            return list(result)
+        return [] if result is None else [result]
+
+    async def _is_latest(self, key: RecordKey, version: Version, deadline: float) -> bool:
+        await _wait_for(self, timeout=max(0.0, deadline - self._host.now()))
+        return self.entry(key).version == version
+
+    async def _notice_added_partitions(self, deadline: float) -> None:
+        """Make sure that all writers choose the same partition for a new key, and that it is in no other."""
+        host, timeout_s = self._host, max(0.0, deadline - self._host.now())
+        count = await host.run(partial(count_partitions, host.core, self._topic), timeout_s)
+        if count != self._known_partitions:
+            await _wait_for(self, timeout=timeout_s)
+            self._known_partitions = count
+
+    async def _append(self, key: RecordKey, values: list[Any], version: Version, timeout: float | None) -> Published:
+        records = [(_key_bytes(key), value) for value in values]
+        results = self._client.publish_many(self._topic, records, if_version=version, timeout=timeout)
+        return (results if self._host.blocks else await results)[-1]
+
+    async def _wait_for_change(self, version: Version) -> None:
+        def has_changed() -> object:
+            assert self._loaded is not None
+            contents = self._loaded.contents
+            position = contents.topic_id, version.partition, contents.offsets.get(version.partition)
+            return self._stopped or position != version
+
+        await self._host.run(partial(self._progress.until, has_changed), CONFLICT_WAIT_S)
+
     # How current it is.
 
     @property
@@ -187,7 +320,7 @@ class BaseView[V](Mapping[str, V]):
             assert self._loaded is not None
             reading, contents = self._loaded
             is_valid = reading.consumer.closed is None and not reading.is_replaced
-            return is_valid and all(contents.offsets.get(number, 0) >= end for number, end in ends.items())
+            return is_valid and all(contents.offsets.get(number, -1) >= end for number, end in ends.items())
 
         async def wait(deadline: float) -> bool:
             ends = await committed_ends(core, self._topic, deadline) if wanted is None else wanted
@@ -366,6 +499,10 @@ class BaseView[V](Mapping[str, V]):
 
     def _warn(self, text: str) -> None:
         self._host.core.cluster.environment.warn(f"the view of {self._topic} {text}")
+
+
+_wait_for: Any = BaseView.wait_for
+"""`wait_for` as a coroutine for all three clients."""
 
 
 def _may_pass(error: ClientError) -> bool:
