@@ -51,6 +51,8 @@ SchemaKind = str
 WorkerOrder = Literal["auto", "key", "partition"]
 TopicOrder = Literal["any", "strict"]
 HandlerContext = Literal["attempt", "thread"]
+FoldFunction = Callable[[Any, Any], Any]
+"""Takes a key's state and its next record, and returns the new state."""
 ErrorTypes = type[Exception] | tuple[type[Exception], ...]
 NonNegativeSpan = float | timedelta
 """Seconds. Unlike a plain float, a negative number is refused instead of counting as 0."""
@@ -201,7 +203,7 @@ CHECKS: dict[str, Check] = {
     "Isolation": _one_of("read_committed", "read_uncommitted"),
     "Mechanism": _one_of("SCRAM-SHA-256", "SCRAM-SHA-512", "PLAIN", "OAUTHBEARER"),
     "SchemaKind": _one_of("avro", "json", "protobuf"), "RegistryUrls": _urls, "SSLContext": _ssl_context,
-    "Tracing": _tracing, "RecordKey": _key, "PartitionHook": _function,
+    "Tracing": _tracing, "RecordKey": _key, "PartitionHook": _function, "FoldFunction": _function,
     "Serializer": _serializer, "WorkerOrder": _one_of("auto", "key", "partition"),
     "NonNegativeSpan": _non_negative_span, "Duration": _span, "TopicOrder": _one_of("any", "strict"),
     "HandlerContext": _one_of("attempt", "thread"), "DeadLetterHook": _function, "ErrorTypes": check_error_types,

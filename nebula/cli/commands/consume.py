@@ -129,7 +129,7 @@ def consume(
         raise click.UsageError(f"--from-beginning contradicts --from {start}: omit one of them")
     if group:
         _check_group_options(bool(partitions or exit_at_end or until), (key, exact_key, grep) != (None,) * 3)
-    if protocol != "classic" and not group:
+    elif protocol != "classic":
         raise click.UsageError(f"--protocol {protocol} applies only to groups: add -g")
     if until and exit_at_end:
         raise click.UsageError("-e is the same as --until latest: omit one of them")
@@ -143,8 +143,7 @@ def consume(
         raise click.UsageError(f"-s {start} is relative to the current end: omit --until")
     end = "latest" if exit_at_end else until and parse_start(until, "--until")
     filters = [_record_filter(part, text) for part, text in (("key", key), ("value", grep)) if text is not None]
-    topics = tuple(map(check_utf8, topics))
-    stored_key = None if exact_key is None else argument_bytes(exact_key)
+    topics, stored_key = tuple(map(check_utf8, topics)), None if exact_key is None else argument_bytes(exact_key)
     with connect(brokers) as client:
         if not partitions and not group and len(topics) == 1:
             topic, number = parse_partition(client, topics[0])

@@ -6,7 +6,7 @@ before they iterate over it.
 
 from collections.abc import Callable, Iterable
 from itertools import islice
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from nebula.client.core.records.building import Message
 from nebula.client.serialization.serializers import undecodable
@@ -14,22 +14,22 @@ from nebula.client.serialization.serializers import undecodable
 MAX_TOMBSTONES = 100_000
 """The deletions that a loaded view remembers, in case an older record of the key arrives from another partition."""
 PARTITION, TIMESTAMP, KEY, VALUE = map(Message._fields.index, ("partition", "timestamp", "key", "value"))
-Row = tuple[Any, ...]
+RecordFields = tuple[Any, ...]
 """The fields of a `Message`. The garbage collector stops visiting plain tuples, but not their subclasses."""
-Decode = Callable[[Message], Any]
+DecodeValue = Callable[[Message], Any]
 
 
 class LastRecords:
     """The last record of each key. A value is decoded when it is read."""
 
-    def __init__(self, topic_id: bytes, decode: Decode) -> None:
+    def __init__(self, topic_id: bytes, decode: DecodeValue) -> None:
         self.topic_id = topic_id
         self.offsets: dict[int, int] = {}
         """The position in each partition, before which all records are applied."""
         self._decode = decode
-        self._rows: dict[bytes, Row] = {}
-        self._tombstones: dict[bytes, Row] = {}
-        self._scattered: dict[bytes, dict[int, Row]] = {}
+        self._rows: dict[bytes, RecordFields] = {}
+        self._tombstones: dict[bytes, RecordFields] = {}
+        self._scattered: dict[bytes, dict[int, RecordFields]] = {}
         """The last record in each partition, for the keys that have been in several."""
         self.stored: dict[bytes, Any] = self._rows
         """The keys that the mapping has, each with the argument for `value_of`."""
@@ -45,8 +45,7 @@ class LastRecords:
         """Apply records that have keys."""
         rows, add = self._rows, self._add
         has_no_history = not self._tombstones and not self._scattered
-        row: Row
-        for row in map(tuple, records):
+        for row in cast(Iterable[RecordFields], map(tuple, records)):
             # The first branch only saves a call for the usual record.
             if has_no_history and row[VALUE] is not None:
                 old = rows.setdefault(row[KEY], row)
@@ -58,7 +57,7 @@ class LastRecords:
             has_no_history = False
             add(row)
 
-    def _add(self, row: Row) -> bool:
+    def _add(self, row: RecordFields) -> bool:
         """Note a record. False: another partition has a newer one of its key, which stays the last."""
         key, last = row[KEY], row
         old = self._rows.get(key) or self._tombstones.get(key)
@@ -101,7 +100,11 @@ class FoldedStates(LastRecords):
     """A state for each key."""
 
     def __init__(
-        self, topic_id: bytes, decode: Decode, fold: Callable[[Any, Any], Any], report: Callable[[FailedFold], object]
+        self,
+        topic_id: bytes,
+        decode: DecodeValue,
+        fold: Callable[[Any, Any], Any],
+        report: Callable[[FailedFold], object],
     ) -> None:
         """`report` is called when a key first fails."""
         super().__init__(topic_id, decode)
@@ -116,7 +119,7 @@ class FoldedStates(LastRecords):
     def apply(self, records: Iterable[Message]) -> None:
         states = self.stored
         for record in records:
-            row: Row = tuple(record)
+            row: RecordFields = tuple(record)
             if not self._add(row) and self.is_loaded:  # a load has the best order that there is
                 self.is_out_of_order = True
                 return

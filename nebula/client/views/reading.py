@@ -30,7 +30,7 @@ class Outdated(Exception):
     """A pass may have missed records, so a new one must replace it. The text is the reason."""
 
 
-class Step(NamedTuple):
+class PassStep(NamedTuple):
     """The next records of a pass."""
 
     records: list[Message]
@@ -38,7 +38,7 @@ class Step(NamedTuple):
     """The position in each partition after these records."""
 
 
-class Progress:
+class ViewProgress:
     """A condition variable of the core: coroutines wait here until something that they test has changed."""
 
     def __init__(self, loop: Loop) -> None:
@@ -170,7 +170,7 @@ class TopicPass:
         self._check_at = min(self._check_at, self._loop.now)
         self.wake()
 
-    async def next_step(self) -> Step:
+    async def next_step(self) -> PassStep:
         """Wait until a position advances.
 
         :raises Outdated: the pass cannot be continued.
@@ -186,7 +186,7 @@ class TopicPass:
             offsets = {number: each.offset for number, each in self._partitions.items()}
             if records or offsets != self._offsets:
                 self._offsets = offsets
-                return Step(records, offsets)
+                return PassStep(records, offsets)
             timer = self._loop.at(self._check_at, self.wake)
             try:
                 await self._fetched

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, ItemsView, Iterator, Mapping, S
 from contextlib import suppress
 from functools import partial
 from operator import itemgetter
-from typing import Any, NamedTuple, Self
+from typing import Any, NamedTuple, Self, cast
 from weakref import ref
 
 from nebula.client.checked_calls import at_once, call, checked_call, checks_itself
@@ -19,9 +19,17 @@ from nebula.client.core.producing.versions import Version
 from nebula.client.core.records.building import Message, RecordKey, encoded
 from nebula.client.core.values import MAX_TIMEOUT_S, invalid_argument
 from nebula.client.host import ClientHost
+from nebula.client.serialization.methods import SchemaMethods
 from nebula.client.serialization.serializers import decode, undecodable
 from nebula.client.views.contents import KEY, FailedFold, FoldedStates, LastRecords
-from nebula.client.views.reading import STEP_RECORDS, Outdated, Progress, TopicPass, committed_ends, count_partitions
+from nebula.client.views.reading import (
+    STEP_RECORDS,
+    Outdated,
+    TopicPass,
+    ViewProgress,
+    committed_ends,
+    count_partitions,
+)
 from nebula.errors.client import (
     BlockedByTransaction,
     ClientClosed,
@@ -92,7 +100,7 @@ class ValueDecoder:
 
 
 @fields_in_help
-class Entry(NamedTuple):
+class ViewEntry(NamedTuple):
     """A key's value in a view, and the version on which an append can depend."""
 
     value: Any
@@ -112,15 +120,20 @@ class BaseView[V](Mapping[str, V]):
     """The methods of the mappings that `view` returns."""
 
     def __init__(
-        self, client: Any, topic: str, into: Any, fold: Callable[[Any, Any], Any] | None, timeout: float | None
+        self,
+        client: SchemaMethods,
+        topic: str,
+        into: Any,
+        fold: Callable[[Any, Any], Any] | None,
+        timeout: float | None,
     ) -> None:
-        if fold is not None and (not callable(fold) or inspect.iscoroutinefunction(fold)):
+        if inspect.iscoroutinefunction(fold):
             raise invalid_argument("fold", fold, "a function of (state, record) that is not async")
         self._client, self._topic, self._fold, self._timeout = client, topic, fold, timeout
         self._host: ClientHost = client._host.live
         self._decoder = ValueDecoder(Message if into is None and fold is not None else into, self._find_schema)
         self._process = os.getpid()
-        self._progress = Progress(self._host.core.loop)
+        self._progress = ViewProgress(self._host.core.loop)
         self._loaded: Loaded | None = None
         self._loading: TopicPass | None = None
         self._rebuild_error: ClientError | None = None
@@ -185,7 +198,7 @@ class BaseView[V](Mapping[str, V]):
 
     @checked_call
     @checks_itself
-    def entry(self, key: RecordKey) -> Entry:
+    def entry(self, key: RecordKey) -> ViewEntry:
         """A key's value with its version. A key that the view does not have has a version too.
 
         :raises nebula.errors.InvalidArgument: the key has records in several partitions, so no leader can check it.
@@ -200,7 +213,7 @@ class BaseView[V](Mapping[str, V]):
             )
         partition = partitions[0] if partitions else partition_of(data, len(offsets))
         version = Version(contents.topic_id, partition, offsets.get(partition, 0))
-        return Entry(None if stored is None else contents.value_of(stored), version)
+        return ViewEntry(None if stored is None else contents.value_of(stored), version)
 
     @call
     async def update(
@@ -281,7 +294,7 @@ class BaseView[V](Mapping[str, V]):
 
     async def _append(self, key: RecordKey, values: list[Any], version: Version, timeout: float | None) -> Published:
         records = [(_key_bytes(key), value) for value in values]
-        results = self._client.publish_many(self._topic, records, if_version=version, timeout=timeout)
+        results = cast(Any, self._client).publish_many(self._topic, records, if_version=version, timeout=timeout)
         return (results if self._host.blocks else await results)[-1]
 
     async def _wait_for_change(self, version: Version) -> None:
