@@ -24,8 +24,8 @@ TABLES = ROOT / "nebula" / "wire" / "schemas"
 """Generated from Kafka's definitions: they cite nothing of ours."""
 
 EVERYTHING = ("nebula", "tests", "twisted", "examples", "benchmarks", "generators")
-OFFERED_TWICE = {"Client", "Records", "Entry"}
-"""The clients for asyncio and for Twisted, what `consume` returns, and a released name:
+OFFERED_TWICE = {"Client", "Records", "View", "Entry"}
+"""The clients for asyncio and for Twisted, what `consume` and `view` return, and a released name:
 programs import them by these names."""
 CIRCLES = {
     "raft": ("node", "leader", "follower", "election"),
