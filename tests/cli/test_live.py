@@ -205,6 +205,8 @@ class TailingTests(Live):
             "consume", "orders", "-s", "10m", "-e", "--grep", "[24]", "--key", "k2", "-f", "%D|%s\\n"
         )
         self.assertRegex(found.out, r"^\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d{3}\|order 2\n$")
+        self.assertEqual((await self.good("consume", "orders", "-e", "-k", "k2")).out, "order 2\n")
+        self.assertEqual((await self.good("consume", "orders", "-e", "-s", "-1", "-k", "k")).out, "")
         self.assertEqual((await self.good("consume", "orders-1", "-e")).out, "order 1\norder 3\norder 5\n")
         part = await self.good("consume", "orders", "--from", "1", "--until", "2", "-f", "%s ")
         self.assertEqual(sorted(part.out.split()), ["2", "3", "order", "order"])

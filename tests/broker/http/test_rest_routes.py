@@ -170,6 +170,22 @@ class ResponseTests(RestSiteCase):
         self.assertEqual([self.status(RECORDS), self.status("/readyz")], [500, 500])
         self.assertEqual(len(self.flushLoggedErrors(ValueError)), 2)
 
+    def test_streams_are_not_busy_connections(self):
+        """If this failed, open pages would make a node refuse all other requests, or ended streams would stay."""
+        self.patch(connections, "RESERVE", 0)
+        self.server.connections.limit, streams = 1, []
+
+        async def pieces():
+            yield await Deferred()
+
+        for _ in range(3):
+            self.reply = HttpReply(200, EVENTS, pieces())
+            streams.append(self.ask(RECORDS))
+        self.reply = HttpReply(200, "text/plain", b"body")
+        self.assertEqual((self.status(RECORDS), [each.connected for each in streams]), (200, [True] * 3))
+        streams[0].loseConnection()
+        self.assertEqual(len(self.server.connections.streams), 2)
+
     def test_only_a_complete_body_is_terminated(self):
         """If this failed, a client would take a part of the records for all of them."""
         self.patch(server, "BYTES_PER_WRITE", 2)
