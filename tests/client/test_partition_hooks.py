@@ -1,6 +1,7 @@
 """`on_assign` and `on_revoke`, and topics that are read together."""
 
 import asyncio
+import threading
 import time
 from itertools import islice
 
@@ -97,6 +98,25 @@ class WorkerTests(GroupCase):
             ZeroDivisionError, self.client.run, self.events.append, "t", group="g", on_assign=lambda _: 1 / 0
         )
         self.assertEqual(self.events, [])
+
+    def test_a_rebalance(self):
+        """If this failed, state would be saved while a handler changes it, or after another member has loaded it."""
+        stop, others = threading.Event(), []
+
+        def handle(record):
+            if not others:
+                others.append(self.broker.client(**FAST).consume("t", group="g"))
+                time.sleep(0.3)
+            self.events.append(record.offset)
+
+        def on_revoke(_partitions):
+            time.sleep(0.1)
+            self.events.append(("revoke", others[0].assignment()))
+            stop.set()
+
+        self.client.run(handle, "t", group="g", on_revoke=on_revoke, stop=stop)
+        revoked_at = self.events.index(("revoke", []))
+        self.assertEqual(self.events[:revoked_at], list(range(max(1, revoked_at))))
 
     def test_asyncio(self):
         """If this failed, the result of a hook that is a coroutine would be ignored."""

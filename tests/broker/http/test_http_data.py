@@ -17,6 +17,8 @@ from pyarrow import csv, parquet
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import NebulaClient
+from nebula.broker.http.rest.stream_turns import StreamTurns
+from nebula.platforms import raise_open_files
 from nebula.schemas import RegistryRefusal
 from nebula.testing import Broker
 from nebula.testing.processes import ProcessCluster, eventually
@@ -129,15 +131,17 @@ class HttpDataTests(SynchronousTestCase):
         )
 
     def test_reader_limit(self) -> None:
-        """If this failed, the limit would be off by one, or would end a browser's stream permanently."""
+        """If this failed, the limit would be off by one, keep a plain read out, or end a browser's stream."""
+        raise_open_files()  # as the nodes do
         self.port.publish(self.topic, {"value": 1})
         stream = f"{self.records}?format=events"
         with ExitStack() as stack:
-            self.assertEqual({stack.enter_context(self.port.begin("GET", stream)).status for _ in range(64)}, {200})
+            streams = [stack.enter_context(self.port.begin("GET", stream)) for _ in range(StreamTurns().limit)]
+            self.assertEqual(({each.status for each in streams}, self.port("GET", self.records).status), ({200}, 200))
             self.assertEqual(self.port("GET", stream).status, 503)
             browser = self.port("GET", stream, None, {"accept": "text/event-stream"})
             self.assertEqual((browser.status, browser.body[:14]), (200, b"retry: 1000\n: "))
-        eventually("the streams have ended", lambda: self.port("GET", self.records).status == 200)
+        eventually("the streams have ended", lambda: self.port("GET", f"{stream}&limit=0").status == 200)
         self.assertEqual(self.port("GET", f"{stream}&from=0&limit=1").body[-19:], b"retry: 2147483647\n\n")
 
     def test_first_use_of_the_schemas_topic(self) -> None:
