@@ -53,7 +53,7 @@ class FollowingTests(SynchronousTestCase):
         old, new = pair.old.client, pair.new.client
         writer = pair.old.broker.client(transactional_id="t")
         tp = TopicPartition("orders", 0)
-        ClusterAccess(old).set_configs(None, {"log.retention.ms": "-1"})
+        ClusterAccess(old).set_configs(None, {"log.retention.ms": "9000000"})
         old.create_topic("orders", 1, configs={"segment.bytes": 4096, "write.caching": True})
         old.create_topic("private", 1)
         publish(old, "orders", 10)
@@ -66,7 +66,7 @@ class FollowingTests(SynchronousTestCase):
         pair.wait_for_copy("orders")
         own = {name: config.value for name, config in new.topic_configs("orders").items() if config.source == 1}
         source_id = old.describe_topic("orders").id.hex()
-        self.assertEqual(own, {"segment.bytes": "4096", "retention.ms": "-1", "nebula.mirror": f"old/{source_id}"})
+        self.assertEqual(own, {"segment.bytes": "4096", "retention.ms": "9000000", "nebula.mirror": f"old/{source_id}"})
         eventually("the group follows", lambda: ClusterAccess(new).commits("billing") == {tp: (5, "a note")})
         pair.wait_for_copy("_schemas")
         self.assertEqual(registry(pair.new.broker, f"{SUBJECT}/latest"), registry(pair.old.broker, f"{SUBJECT}/latest"))

@@ -148,3 +148,8 @@ print(json.dumps({"placed": placed, "unread": sorted(set(range(number)) - read)}
 """Publishes numbers to "load" one by one, and reads them as a group, until a line comes. Then it tells where they are,
 and which it has not read. The second release's client takes a node that is stopped during a TLS handshake for one
 without TLS, so the program begins again."""
+
+
+def as_described_today(output: str) -> str:
+    """The output of `READ`. Releases up to 0.8.0 describe a topic without a limit as having one of seven days."""
+    return output.replace('"retention.ms": "604800000"', '"retention.ms": "-1"')

@@ -6,7 +6,7 @@ from urllib.request import Request, urlopen
 
 from nebula.levels import OLDEST, OLDEST_VERSION
 from tests.support.tiers import in_tier
-from tests.system.upgrades.programs import READ, WRITE
+from tests.system.upgrades.programs import READ, WRITE, as_described_today
 from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, of_level, run
 from tests.system.upgrades.upgrade_case import LONG_S, UpgradeCase
 
@@ -52,7 +52,7 @@ class MigrationTests(UpgradeCase):
         self.start(release)
         cluster = self.cluster
         run(release, WRITE, cluster.bootstrap)
-        before = run(release, READ, cluster.bootstrap)
+        before = as_described_today(run(release, READ, cluster.bootstrap))
         self.assert_refused("n1")
         self.migrate()
         self.assertEqual([run(each, READ, cluster.bootstrap) for each in (release, None)], [before] * 2)

@@ -5,7 +5,7 @@ import json
 
 from nebula.cluster.needed_levels import level_of_configs
 from nebula.levels import OLDEST
-from tests.system.upgrades.programs import CONFIGS, READ, WRITE
+from tests.system.upgrades.programs import CONFIGS, READ, WRITE, as_described_today
 from tests.system.upgrades.releases import RELEASES, MixedCluster, Release, run
 from tests.system.upgrades.upgrade_case import LONG_S, Load, UpgradeCase
 
@@ -21,8 +21,7 @@ class RollingTests(UpgradeCase):
         self.addCleanup(cluster.close)
         cluster.start()
         run(release, WRITE, cluster.bootstrap)
-        # Releases up to 0.8.0 describe a topic without a limit as having one of seven days.
-        before = run(release, READ, cluster.bootstrap).replace('"retention.ms": "604800000"', '"retention.ms": "-1"')
+        before = as_described_today(run(release, READ, cluster.bootstrap))
         load = Load(release, cluster.bootstrap)
         self.addCleanup(load.kill)
         for name in cluster.names:
