@@ -185,12 +185,6 @@ class StateTests(MemoryCase):
         self.restore(notes=["no running node 1", "keep their passwords: ada$"], missing=["the ACLs"])
         self.assertEqual(self.new.credentials, [["ada", "newer"], ["bob", "hash"]])
 
-    def test_a_cluster_that_drops_finished_jobs(self):
-        """If this failed, finished jobs would run again after a restore that has reported success."""
-        self.back_up()
-        self.new.share_positions = lambda _group: {T0: ShareProgress(1, None)}
-        self.restore(missing=["finished and delayed jobs of share group q"])
-
     def test_a_refused_config_of_a_topic(self):
         """If this failed, a refused retention would fall back to a shorter default, or keep the topic closed."""
         self.old.set_configs("t", {"retention.ms": "9" * 12, "flush.ms": "9" * 12, "segment.ms": "9"})

@@ -118,7 +118,7 @@ HOLDERS = {
     "mirrors": "ClusterState.mirrors",
     "quotas": "Access.quotas DescribeClientQuotas",
     "nodes": """ClusterState.nodes ClusterState.former ClusterState.level DescribeCluster DescribeQuorum DescribeLogDirs
-        ListPartitionReassignments ClusterState.drained Access.auth_modes""",
+        ListPartitionReassignments ClusterState.drained ClusterState.eleventh_ms Access.auth_modes""",
     "identifiers": """ClusterState.cluster_id ClusterState.next_group ClusterState.tiered ClusterState.former_term Access.version
         ClusterState.last_backup_ms ClusterState.tier_store ClusterState.tier_purges ClusterState.spread_topics Topic.holds_schedules
         Topic.topic_id Committed.leader_epoch Committed.time_ms Committed.topic_id ShareState.state_epoch ShareState.leader_epoch

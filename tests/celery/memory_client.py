@@ -178,6 +178,7 @@ class MemoryClient:
         waiting, self.waiting = self.waiting, []
         for pending in waiting:
             pending.callback(None)
+        return SimpleNamespace(add_done_callback=lambda _callback: None)
 
     def consume(self, topic, until_end):
         return nullcontext(self.logs[topic][self.starts[topic] :])

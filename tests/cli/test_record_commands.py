@@ -307,5 +307,6 @@ class ConsumeTests(FakeClusterCase):
         self.patch(FakeRecords, "commit", Mock(side_effect=NotAuthorised()))
         ran = self.expect(1, "consume orders -g a --protocol share --from-beginning --max-messages 1")
         self.assertEqual(
-            (ran.out, consume.call_args.kwargs), ("v0\n", {"until": None, "group": "a", "protocol": "share"})
+            (ran.out, consume.call_args.kwargs),
+            ("v0\n", {"until": None, "group": "a", "key": None, "protocol": "share"}),
         )

@@ -7,7 +7,8 @@ from itertools import islice
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.errors import InvalidArgument, Retry
+from nebula.client import Retry
+from nebula.errors import InvalidArgument
 from nebula.testing import Broker
 
 TIER = "quick"
@@ -179,7 +180,7 @@ class TwoTopicTests(GroupCase):
             else:
                 seen.append(int(record.value))
 
-        self.client.run(handle, ["orders", "payments"], group="g", concurrency=4, buffer=40, attempts=1000, timeout=1.5)
+        self.client.run(handle, ["orders", "payments"], group="g", concurrency=4, buffer=40, tries=1000, timeout=1.5)
         self.assertEqual(seen, [*range(200), *range(300, 320)])
 
     def test_partitions_are_assigned_together(self):

@@ -79,7 +79,7 @@ class PartitionTests(ReportedCase):
         handlers = RaftHandlers(self.snapshot)
         self.stop("n2")
         self.report("n3", "a", 1, role="follower", follows="")
-        (row,) = handlers.rows(query(topic="a", partition="0"))["rows"]
+        (row,) = handlers.rows(query(topic="a", partition="0"), bool)["rows"]
         self.assertEqual(
             columns(row["replicas"], "heard", "role", "match"),
             [(True, "leader", 10), (False, None, None), (True, "follower", 10)],
@@ -93,10 +93,10 @@ class PartitionTests(ReportedCase):
             ({"topic": "b"}, ["b-0"]),
             ({"q": "-0", "sort": "-name"}, ["b-0", "a-0"]),
         ):
-            self.assertEqual([row["name"] for row in handlers.rows(query(**parameters))["rows"]], names)
+            self.assertEqual([row["name"] for row in handlers.rows(query(**parameters), bool)["rows"]], names)
         self.report("n3", "a", role="leader", term=2)
         self.assertEqual(
-            self.successResultOf(handlers.map({}, pace()))["topics"],
+            self.successResultOf(handlers.map({}, bool, pace()))["topics"],
             {"a": {"leaders": "x!", "states": "x!"}, "b": {"leaders": "?", "states": "-"}},
         )
 
@@ -106,15 +106,18 @@ class PartitionTests(ReportedCase):
             "n1": ArchivedPeriod({"a": [0]}, [{"ts": 99}], [], 20),
             "n2": ArchivedPeriod({"a": [0], "b": [0]}, [{"ts": 95}], [], 10),
         }
-        handlers = HistoryHandlers(self.snapshot, SimpleNamespace(ask=responses(archives)), lambda: 100)
-        response = self.successResultOf(handlers.history(query(at="-10"), pace()))
+        readers = SimpleNamespace(sees=lambda *_: True, sees_event=lambda *_: True)
+        handlers = HistoryHandlers(self.snapshot, SimpleNamespace(ask=responses(archives)), readers, lambda: 100)
+        response = self.successResultOf(handlers.history(query(at="-10"), None, pace()))
         self.assertEqual(columns(response["map"]["topics"].values(), "leaders", "states"), [("x?", "x-"), ("2", "+")])
         self.assertEqual(
             (response["kept_from"], response["events"], response["gaps"]),
             (10, [{"ts": 95}, {"ts": 99}], [{"node": "n3", "from": 90, "until": 100}]),
         )
         archives["n3"] = ArchivedPeriod({}, [], [], 10)
-        self.assertEqual(self.successResultOf(handlers.history({}, pace()))["map"]["topics"]["a"]["leaders"], "x!")
+        self.assertEqual(
+            self.successResultOf(handlers.history({}, None, pace()))["map"]["topics"]["a"]["leaders"], "x!"
+        )
 
 
 class ListTests(ReportedCase):
@@ -128,7 +131,7 @@ class ListTests(ReportedCase):
             "n2": [status | {"partition": 1, "uploaded": 5}, status | {"partition": 2, "uploaded": -1}],
         }
         handlers = TierHandlers(self.snapshot, "", responses(reports))
-        response = self.successResultOf(handlers.rows({}, pace()))
+        response = self.successResultOf(handlers.rows({}, bool, pace()))
         self.assertEqual(response["totals"], {"partitions": 4, "unreported": 2, "stored_bytes": 60, "pending_bytes": 8})
         self.assertEqual(columns(response["rows"], "topic", "uploads", "local_bytes"), [("t", True, 400)])
         self.assertEqual(

@@ -32,7 +32,7 @@ class TransactionTests(ReportedCase):
             "n3": {"coordinated": [], "held": []},
         }
 
-    def listed(self, is_visible=bool):
+    def listed(self, is_visible=lambda _kind, _name: True):
         groups = succeed({"a": [{"group": "billing"}]})
         return self.successResultOf(
             transactions.transactions(self.snapshot, responses(self.reports), groups, is_visible, {})
@@ -48,7 +48,9 @@ class TransactionTests(ReportedCase):
                 ("pay", "Ongoing", ["a-0"], "billing"),
             ],
         )
-        self.assertEqual((self.listed("pay".__eq__)["total"], self.listed()["incomplete"]), (1, None))
+        self.assertEqual(
+            (self.listed(lambda _kind, name: name == "pay")["total"], self.listed()["incomplete"]), (1, None)
+        )
         del self.reports["n2"]
         self.assertEqual(self.listed()["incomplete"], "n2 did not report open transactions.")
         self.patch(transactions, "MAX_REPORTED_ROWS", 5)

@@ -81,7 +81,7 @@ class MigrationTests(UpgradeCase):
         for name in cluster.names:
             self.change(name, unfinalized)
         run(unfinalized, WRITE, cluster.bootstrap)
-        before = run(unfinalized, READ, cluster.bootstrap)
+        before = as_described_today(run(unfinalized, READ, cluster.bootstrap))
         self.assertEqual(self.level(), OLDEST - 1)
         self.assert_refused("n1")
         self.migrate()

@@ -43,7 +43,7 @@ class HealthProblemTests(SynchronousTestCase):
             producers=SimpleNamespace(state=SimpleNamespace(transactions=self.open)),
         )
         replicas = SimpleNamespace(by_name={TopicPartition("bills", 0): self.replica}, damaged=lambda: self.damaged)
-        nothing = SimpleNamespace(shards=list, recent=list, blocked_dead_letters=list)
+        nothing = SimpleNamespace(shards=list, recent=list, blocked_dead_letters=list, lasting_limits=list)
         nothing.by_group, nothing.problems = dict, list
         self.unwritable, self.refused = [], []
         nothing.refused_states = lambda: self.refused
