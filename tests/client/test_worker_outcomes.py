@@ -37,7 +37,10 @@ class GroupCase(ScriptedCase):
         super().begin(**settings)
         self.server = server(self.world)
         self.world.topic("stars-dead")
-        self.always(apis.DESCRIBE_CONFIGS, config_response("max.message.bytes", "50000"))
+        size_limit, no_orders = config_response("max.message.bytes", "50000"), config_response("orders", "[]")
+        self.world.answers[apis.DESCRIBE_CONFIGS] = lambda asked: (
+            no_orders if "nebula.api/" in str(asked) else size_limit
+        )
         self.always(apis.CREATE_TOPICS, one_row(errors.TOPIC_ALREADY_EXISTS))
         self.append(b"0", key=b"k", headers=[("own", b"header")], time_ms=7)
 

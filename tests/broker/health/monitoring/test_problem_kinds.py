@@ -45,10 +45,8 @@ def lags_of(lag):
 class ProblemKindTests(SynchronousTestCase):
     def problems_of(self, **changes):
         """The kind, subject and status of each problem. One namespace plays all parts of the node."""
-        empty = (
-            "damaged problems shards recent blocked_dead_letters unwritable_states certificates others"
+        empty = "damaged problems shards recent blocked_dead_letters unwritable_states certificates others"
         empty += " lasting_limits"
-        )
         node = SimpleNamespace(
             **dict.fromkeys(empty.split(), list), seconds=float, doubt_ms=int, by_name={}, topics={}, node="n1"
         )
