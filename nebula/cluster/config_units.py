@@ -29,7 +29,9 @@ def plain_number(name: str, value: str) -> str:
 
     :raises BadConfig: the value is no number, or has a unit that is unknown or may mean two things.
     """
-    if name.endswith(".ms") or (name == CONSUMED and value.strip().lower() not in ("true", "false")):
+    if name == CONSUMED and value.strip().lower() not in ("true", "false"):
+        return str(_parse_with_unit(name, value, TIME_UNITS_MS, f"{TIME_UNITS_HELP}; or write true or false"))
+    if name.endswith(".ms"):
         return str(_parse_with_unit(name, value, TIME_UNITS_MS, TIME_UNITS_HELP))
     return str(_parse_with_unit(name, value, SIZES, SIZE_UNITS_HELP)) if name.endswith(".bytes") else value
 

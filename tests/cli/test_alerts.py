@@ -186,22 +186,23 @@ class AlertTests(SynchronousTestCase):
             well | series, [name], among, alert_rule_test=[{"eval_time": "2m", "alertname": name, "exp_alerts": alerts}]
         )
 
-    def fire_held(self, well: dict[str, str], among: str) -> None:
-        """The alert for a topic that is kept beyond its age has all figures. Real series would need a week."""
-        name, kept = "NebulaTopicKeptBeyondAge", {"job": "nebula", "cluster": "main", "topic": "orders"}
-        labels, held = 'job="nebula",cluster="main",instance="n1",topic="orders"', 'group="billing",reason="idle_group"'
+    def fire_growth(self, well: dict[str, str], among: str) -> None:
+        """The alert for a disk that will be full has all figures. Real series would need half a day."""
+        name, node, values = "NebulaDiskWillFill", 'job="nebula",instance="n1"', "{}+0x90".format
         series = {
-            f"nebula_retention_held_bytes{{{labels},{held}}}": f"{3 << 30}+0x{MINUTES}",
-            f"nebula_retention_growth_bytes_per_day{{{labels}}}": f"{400 << 20}+0x{MINUTES}",
+            f'nebula_trouble{{kind="growth",about="n1",{node}}}': values(1),
+            f"nebula_disk_full_seconds{{{node}}}": values(10 * 86_400),
+            f'nebula_topic_growth_bytes_per_day{{{node},topic="orders"}}': values(400 << 20),
         }
         texts = {
-            "summary": "The topic orders keeps 3GiB beyond its retention time, for the group billing. To delete such "
-            "records unread, run `nebula topic alter orders -c retention.ms=7d`.",
-            "description": "It grows by 400MiB a day.",
+            "summary": "The disk of n1 will be full within 30 days. "
+            "`nebula doctor` names the topics that grow, and a command for each.",
+            "description": "It will be full in 10d 0h 0m 0s. The topic orders grows by 400MiB a day; "
+            "`nebula topic alter orders -c retention.ms=AGE` limits it.",
         }
-        kept |= {"group": "billing", "reason": "idle_group", "severity": "warning"}
-        test = {"eval_time": "20m", "alertname": name, "exp_alerts": [{"exp_labels": kept, "exp_annotations": texts}]}
-        self.fire(well | series, [name], among, alert_rule_test=[test])
+        labels = {"job": "nebula", "instance": "n1", "about": "n1", "kind": "growth", "severity": "warning"}
+        test = {"eval_time": "70m", "alertname": name, "exp_alerts": [{"exp_labels": labels, "exp_annotations": texts}]}
+        self.fire(well | series, [], among, alert_rule_test=[test])
 
     def troubles(self) -> list[dict[str, Any]]:
         return list(json.loads(self.cluster.page("n1", "/api/cluster"))["troubles"])
@@ -232,7 +233,7 @@ class AlertTests(SynchronousTestCase):
             slow = [name for name in well if name.startswith(metric + "{") and ('le="' not in name or "Inf" in name)]
             self.fire(well | dict.fromkeys(slow, values.format(MINUTES)), [alert], but_load)
         self.fire_stalled(well, but_load)
-        self.fire_held(well, but_load)
+        self.fire_growth(well, but_load)
         unfit = 'nebula_trouble{kind="fitness",about="n1",job="nebula",instance="n1"}'  # `test_fitness` has real ones
         self.fire(well | {unfit: f"1+0x{MINUTES}"}, ["NebulaNodeUnfit"], but_load)
         self.fire(well | {unfit.replace("fitness", "file_system"): f"1+0x{MINUTES}"}, ["NebulaDataInMemory"], but_load)

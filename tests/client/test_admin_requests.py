@@ -190,8 +190,8 @@ class TopicTests(ScriptedCase):
             self.assertEqual(changes, [(prefix + "a", admin.SET, "0"), (prefix + "b", admin.DELETE, None)])
 
     def test_which_configs_are_defaults(self):
-        """If this failed, a backup would omit a config that was set."""
-        for source, *defaults in ((1, False, True), (3, False, True), (5, True, True), (8, True, False)):
+        """If this failed, a value of the cluster would look like one that is set for the topic."""
+        for source, *defaults in ((1, False, True), (3, True, True), (5, True, True), (8, True, False)):
             self.always(apis.DESCRIBE_CONFIGS, config_response("a", "1", source))
             calls = self.client.topic_configs("stars"), self.client.group_configs("g")
             self.assertEqual([self.result(call)["a"].default for call in calls], defaults)

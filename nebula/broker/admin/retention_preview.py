@@ -179,7 +179,7 @@ class RetentionPreview:
         return plans
 
     async def _checks(self, name: str, configs: dict[str, str]) -> AsyncIterator[ReplicaCheck]:
-        """The check of each local replica of a topic, as it would be after a roll that is due."""
+        """The check of each local replica of a topic, as it would be after a roll that is due, or that groups allow."""
         if (topic := self._cluster.topic(name)) is None:
             return
         policy, local = self._policy(topic, configs), local_retention(configs)
@@ -187,7 +187,7 @@ class RetentionPreview:
         async for replica in visit_slowly(list(replicas), self._clock, CHECK_US):
             if (tp := replica.tp) is not None and self._replicas.has(replica):
                 check = ReplicaCheck(replica, tp, topic, policy, self._clock)
-                if check.is_roll_due(local or policy):
+                if check.is_roll_due(local or policy) or (check.rolls_when_passed and policy.segments <= 0):
                     check.assume_roll()
                 yield check
 

@@ -177,8 +177,8 @@ class RetentionRounds:
         if tp is None or (topic := self._state().topics.topics.get(tp.topic)) is None:
             return
         check, needs = ReplicaCheck(replica, tp, topic, policy, self._clock), groups.needs(policy.idle_ms, tp)
-        is_roll_due = check.is_roll_due(local or policy) or (self._is_disk_full() and check.roll_frees_space(needs))
-        if is_roll_due and replica.roll():
+        is_large_state = topic.name in COORDINATED and self._is_disk_full() and check.pieces[-1].size > MAX_STATE_BYTES
+        if (check.is_roll_due(local or policy) or check.is_active_passed(needs) or is_large_state) and replica.roll():
             check = ReplicaCheck(replica, tp, topic, policy, self._clock)
         own = check.arrivals()
         found.arrivals += own
@@ -250,14 +250,17 @@ class ReplicaCheck:
         opened_ms = replica.log.ages.arrival_ms(len(pieces) - 2) + self._slow_ms if len(pieces) > 1 else 0
         return opened_ms > now_ms + MAX_FUTURE_MS or wants_roll(*facts, min(now_ms, opened_ms))
 
-    def roll_frees_space(self, needs: NeededOffsets) -> bool:
+    @property
+    def rolls_when_passed(self) -> bool:
+        """Whether the active segment has records, which are deleted as soon as all groups have passed them."""
+        policy = self.policy
+        return policy.delete and policy.consumed and not policy.consumed_ms and self.pieces[-1].newest_ms >= 0
+
+    def is_active_passed(self, needs: NeededOffsets) -> bool:
         """Whether the records of the active segment stay only because it is the active one."""
-        policy, active = self.policy, self.pieces[-1]
-        if self._topic.name in COORDINATED:
-            return active.size > MAX_STATE_BYTES
-        if not (policy.delete and policy.consumed) or policy.consumed_ms or needs.every is None or active.newest_ms < 0:
+        if not (self.rolls_when_passed and needs.known) or needs.every is None:
             return False
-        return _next_record(self.replica, needs.every, active.end) >= active.end
+        return _next_record(self.replica, needs.every, self.pieces[-1].end) >= self.pieces[-1].end
 
     def assume_roll(self) -> None:
         """Continue as if the active segment had been rolled."""

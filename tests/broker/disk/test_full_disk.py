@@ -96,12 +96,16 @@ class NewTopicTests(SmallDisks):
         other = os.path.join(disk, "other")
         take_the_rest(disk, other)
         large = {"type": "fixed", "name": "Large", "size": 1, "doc": "x" * 700_000}
+        first = port.register("first", large | {"size": 2})
+        self.assertEqual(first.json["id"], 2, "the write that finds the disk full was accepted, and uses the reserve")
         refused = port.register("large", large)
         self.assertEqual((refused.status, "full" in refused.json["message"]), (503, True), refused)
-        self.assertEqual([port.register("before", "int").json["id"], port("GET", "/subjects").json], [1, ["before"]])
+        self.assertEqual(
+            [port.register("before", "int").json["id"], port("GET", "/subjects").json], [1, ["before", "first"]]
+        )
         os.unlink(other)
-        self.assertEqual(eventually("room", lambda: port.register("large", large).json.get("id")), 2)
-        self.assertEqual(port.register("after", "long").json["id"], 3)
+        self.assertEqual(eventually("room", lambda: port.register("large", large).json.get("id")), 3)
+        self.assertEqual(port.register("after", "long").json["id"], 4)
 
 
 class FullDiskTests(SmallDisks):

@@ -37,6 +37,15 @@ class GroupTests(RetentionTestCase):
         self.node.configure("", nebula_retention_consumed=str(7 * DAY_MS))
         self.assertEqual([self.start(FINISHED, name) for name in names], [2, 0, 0])
 
+    def test_passed_records_in_the_active_segment(self):
+        """If this failed, the finished jobs of a small topic would stay for a week."""
+        self.node.create("t", nebula_retention_consumed="true")
+        for _ in range(2):
+            self.node.write(build_batch([(b"k", b"v", (), START_MS)]))
+        needs = NeededOffsets(True), NeededOffsets(True, 1, 1), NeededOffsets(True, 2, 2), NeededOffsets(True, 2, 2)
+        self.assertEqual([self.start(each) for each in needs], [0, 0, 2, 2])
+        self.assertEqual(len(self.node.replica().log.rows()), 1)
+
     def test_a_changed_limit_applies_at_once(self):
         """If this failed, a lower limit would free no space until the next periodic check."""
         self.node.create("t")

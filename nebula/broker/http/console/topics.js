@@ -139,7 +139,7 @@ function Topic({ name, tab, cluster }) {
 function Lifetime({ name }) {
   const [result, setResult] = useState(null); // the status or the error, and each has a text
   useEffect(() => void get(`/api/lifetime/${encodeURIComponent(name)}`).then(setResult, setResult), []);
-  return html`<p class="soft" style="margin-bottom:16px">${result?.text}</p>`;
+  return html`<p class="soft wide" style="margin-bottom:16px">${result?.text}</p>`;
 }
 
 /** The page. @param {{cluster: any}} props */

@@ -293,7 +293,10 @@ class TopicCalls:
         response = await self.change(
             apis.DESCRIBE_CONFIGS, _all_configs(kind, name), f"reading the configs of {name!r}", deadline
         )
-        return parse_configs(response["results"][0]["configs"])
+        found = parse_configs(response["results"][0]["configs"])
+        if kind == TOPIC:  # it inherits what is set for a node or the cluster
+            return {key: each._replace(default=each.source != 1) for key, each in found.items()}
+        return found
 
     async def group_configs(self, name: str, deadline: float) -> dict[str, Config]:
         """The configs of a group, which need not exist."""

@@ -85,7 +85,16 @@ class Api(Resource):
             case ["topics", name] if name in world.topics:
                 return world.topic(name) | {"may_publish": not self.limited}
             case ["lifetime", name] if name in world.topics:
-                return {"text": "Records are kept until they are deleted by hand."}
+                rule, unknown = "Records are kept.", {"silent_nodes": [], "unknown_partitions": 0, "other_groups": 0}
+                return {
+                    "rule": rule,
+                    "text": rule,
+                    "command": "",
+                    "bytes": 9,
+                    "oldest_s": 5,
+                    "delayed_by": [],
+                    **unknown,
+                }
             case ["me"]:
                 return reader("alice" if self.limited else None if world.is_open else "ops", world.is_open)
             case ["groups", name] if name in world.groups:

@@ -406,6 +406,6 @@ class SourceTests(SynchronousTestCase):
         """If this fails, these tests pass, and with real nodes a page shows nothing: the responses have other names."""
         api = Api("dying")
         for path in ANSWERS.keys() - {"events"}:
-            name = "orders" if "topics" in path else "billing"
+            name = "orders" if "topics" in path or "lifetime" in path else "billing"
             response = api.answer(f"/api/{path.replace('NAME', name)}{'?node=n2' if path == 'stop' else ''}")
             self.assertEqual(unlike(path, json.loads(json.dumps(response))), [])

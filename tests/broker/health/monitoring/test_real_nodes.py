@@ -140,11 +140,11 @@ class OperationsTests(ThreeNodes):
         elsewhere = {name for name in METRICS if name.startswith("nebula_group_") and name != "nebula_group_rebalances"}
         unused = ("nebula_tier_", "nebula_mirror_", "nebula_backup_")
         elsewhere |= {name for name in METRICS if name.startswith(unused)}
-        # Each partition has a leader, nothing is wrong, the nodes have no certificates, and no record is old.
+        # Each partition has a leader, nothing is wrong, the nodes have no certificates, and growth is not known yet.
         self.assertEqual(
             missing - elsewhere,
             {"nebula_partitions_without_leader", "nebula_trouble", "nebula_certificate_left_seconds"}
-            | {"nebula_retention_held_bytes", "nebula_retention_growth_bytes_per_day"},
+            | {"nebula_disk_full_seconds", "nebula_topic_growth_bytes_per_day"},
         )
 
     def test_events_explain_a_failover(self) -> None:
