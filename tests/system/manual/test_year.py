@@ -288,6 +288,7 @@ class YearTests(RunbookCase):
             self.type(f"nebula mirror promote {source} --fence -b {target}")
             self.wait_for(f"nebula doctor -b {'admin' if source == 'live' else source}", "fenced.*: refunds")
         self.type("seq 51 60 | nebula produce refunds")
+        self.type("nebula topic delete _schemas --yes -b standby")  # the promotion has reserved schema IDs in it
         self.type("nebula mirror create live -b standby")
         self.follow_advice("nebula doctor -b standby", "mirror create")
         self.wait_for("nebula consume refunds -e -b standby", r"\b60\b")
@@ -340,7 +341,9 @@ class YearTests(RunbookCase):
         self.type("for _ in 1 2 3; do head -c 200000 /dev/urandom | base64 -w 1000 | nebula produce logs; done")
         self.type("nebula consume logs -g archive -n 801")  # all records; deleting the only group would release none
         self.type("nebula consume logs -g tried-once -n 2 && nebula topic alter logs -c retention.ms=1s --yes")
-        self.follow_advice("nebula topic describe logs", "group delete tried-once", deletes=True)
+        self.wait_for("nebula topic describe logs", "These groups delay a deletion: tried-once")
+        self.assertIn("add --yes", self.type("nebula group delete tried-once"))
+        self.type("nebula group delete tried-once --yes")
         self.wait_for("nebula topic describe logs -o json", '"records": 0')
 
     def restore_a_deleted_topic(self):
