@@ -270,7 +270,7 @@ class AlertTests(SynchronousTestCase):
             cluster.tell("n3", "computes", 0.7)
             cluster.page("n3", "/healthz")
             kinds = set(ProblemKind) - {"replica", "fitness", "file_system"}  # their alerts were played above
-            kinds -= {"retention", "group_memory"}  # and so were these
+            kinds -= {"growth", "group_memory", "id_window"}  # and so were these
             kinds.remove("share_state")  # it would hold back the dead letters, so its series is added below
             kinds.remove("lost_jobs")  # retention deletes no job
             kinds.remove("oauth")  # the cluster has no identity provider

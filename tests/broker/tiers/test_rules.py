@@ -482,7 +482,7 @@ class Deleting(TierCase):
 
     def test_retention_waits_for_the_listing(self):
         """A new leader would take its local start for the log start, and delete the history."""
-        self.fill()
+        self.fill(retention_ms="86400000")
         self.bucket.fault = "refuses"
         self.change_leader()
         self.scene.run_for(4)
