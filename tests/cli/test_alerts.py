@@ -202,7 +202,8 @@ class AlertTests(SynchronousTestCase):
         }
         labels = {"job": "nebula", "instance": "n1", "about": "n1", "kind": "growth", "severity": "warning"}
         test = {"eval_time": "70m", "alertname": name, "exp_alerts": [{"exp_labels": labels, "exp_annotations": texts}]}
-        self.fire(well | series, [], among, alert_rule_test=[test])
+        self.fire(well | series, [], among, alert_rule_test=[test])  # the alert fires later than the others
+        self.fired.add(name)
 
     def troubles(self) -> list[dict[str, Any]]:
         return list(json.loads(self.cluster.page("n1", "/api/cluster"))["troubles"])

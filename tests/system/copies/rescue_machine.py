@@ -34,7 +34,7 @@ EXISTING_CONFIGS = {
     "compacted": {"cleanup.policy": "compact"},
     "small": {"retention.bytes": "1000000000"},
 }
-LIMITS = {"cleanup.policy": "delete", "retention.bytes": "-1", "max.message.bytes": "1048588"}
+LIMITS = {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1", "max.message.bytes": "1048588"}
 """Defaults that decide which records a topic keeps."""
 OVERRIDES = [
     [],
