@@ -187,7 +187,8 @@ class RetentionPreview:
         async for replica in visit_slowly(list(replicas), self._clock, CHECK_US):
             if (tp := replica.tp) is not None and self._replicas.has(replica):
                 check = ReplicaCheck(replica, tp, topic, policy, self._clock)
-                if check.is_roll_due(local or policy) or (check.rolls_when_passed and policy.segments <= 0):
+                may_roll = check.is_users_topic and check.rolls_when_passed and policy.segments <= 0
+                if check.is_roll_due(local or policy) or may_roll:
                     check.assume_roll()
                 yield check
 

@@ -178,7 +178,8 @@ class RetentionRounds:
             return
         check, needs = ReplicaCheck(replica, tp, topic, policy, self._clock), groups.needs(policy.idle_ms, tp)
         is_large_state = topic.name in COORDINATED and self._is_disk_full() and check.pieces[-1].size > MAX_STATE_BYTES
-        if (check.is_roll_due(local or policy) or check.is_active_passed(needs) or is_large_state) and replica.roll():
+        is_passed = (check.is_users_topic or self._is_disk_full()) and check.is_active_passed(needs)
+        if (check.is_roll_due(local or policy) or is_passed or is_large_state) and replica.roll():
             check = ReplicaCheck(replica, tp, topic, policy, self._clock)
         own = check.arrivals()
         found.arrivals += own
@@ -249,6 +250,11 @@ class ReplicaCheck:
             return False
         opened_ms = replica.log.ages.arrival_ms(len(pieces) - 2) + self._slow_ms if len(pieces) > 1 else 0
         return opened_ms > now_ms + MAX_FUTURE_MS or wants_roll(*facts, min(now_ms, opened_ms))
+
+    @property
+    def is_users_topic(self) -> bool:
+        """False for retries and schedules, which keep a passed active segment while there is space."""
+        return self._topic.retries is None and not self._topic.holds_schedules
 
     @property
     def rolls_when_passed(self) -> bool:
