@@ -6,7 +6,6 @@ from typing import Any, NotRequired, TypedDict
 
 from nebula.backup.catalog import WHOLE_CLUSTER, Catalog, CatalogOffset
 from nebula.backup.cluster_access import (
-    NODE_SOURCE,
     SHORT_TIMEOUT_S,
     ClusterAccess,
     ShareProgress,
@@ -18,6 +17,7 @@ from nebula.backup.cluster_access import (
 from nebula.backup.state_reader import StateReader
 from nebula.client import GroupRow, Node
 from nebula.client.core.administration.acls import Acl
+from nebula.client.core.administration.admin import NODE_SOURCE
 from nebula.client.reports import UnknownReport, require_report
 from nebula.cluster.groups.records import OffsetKey
 from nebula.errors.client import (

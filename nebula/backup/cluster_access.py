@@ -10,7 +10,17 @@ from uuid import uuid4
 
 from nebula.backup.catalog import BackupFailed
 from nebula.client import GroupRow, NebulaClient
-from nebula.client.core.administration.admin import BROKER, GROUP, TOPIC, Config, config_edits, parse_configs
+from nebula.client.core.administration.admin import (
+    BROKER,
+    CLUSTER_SOURCE,
+    DEFAULT_SOURCE,
+    GROUP,
+    TOPIC,
+    TOPIC_SOURCE,
+    Config,
+    config_edits,
+    parse_configs,
+)
 from nebula.client.core.administration.bulk_requests import MessageRow, send_rows
 from nebula.client.core.administration.groups import GROUP_TOPICS
 from nebula.client.core.connections.apis import (
@@ -59,8 +69,6 @@ POLL_S = 0.1
 """Seconds between two requests for the last stable offsets."""
 UNCOMMITTED = 0
 """Kafka's isolation level read_uncommitted."""
-TOPIC_SOURCE, NODE_SOURCE, CLUSTER_SOURCE, DEFAULT_SOURCE, GROUP_SOURCE = 1, 2, 3, 5, 8
-"""Kafka's numbers for the sources of a config's value."""
 FetchStart = tuple[TopicPartition, Offset]
 PartitionSpans = dict[TopicPartition, tuple[Offset, Offset]]
 
@@ -516,7 +524,8 @@ class ClusterAccess:
         for name, outcome in self._send_rows(DESCRIBE_CONFIGS, "resources", rows, other_fields, what):
             if isinstance(outcome, ClientError):
                 raise outcome
-            found[name] = parse_configs(row for row in outcome["configs"] if row["config_source"] != DEFAULT_SOURCE)
+            changed = (row for row in outcome["configs"] if row["config_source"] != DEFAULT_SOURCE)
+            found[name] = parse_configs(kind, changed)
         return found
 
     def create_topics(

@@ -19,7 +19,6 @@ from nebula.backup.catalog import ID_DIGITS, WHOLE_CLUSTER, BackupFailed, Catalo
 from nebula.backup.catalog_state import CatalogState
 from nebula.backup.chunk_files import ChunkName, after_unsealed, chunks, seal_chunk
 from nebula.backup.cluster_access import (
-    TOPIC_SOURCE,
     ClusterAccess,
     PartitionSpans,
     TierPartition,
@@ -40,7 +39,7 @@ from nebula.backup.places import BackupBucket, Place
 from nebula.backup.restore_points import TIME_FORMAT, next_restore_point, readable_catalogs, stored_restore_points
 from nebula.backup.tier_references import OffsetSpan, TierListing, subtract_spans
 from nebula.backup.waiting_retries import check_retries, retries_to_back_up
-from nebula.client.core.administration.admin import Config
+from nebula.client.core.administration.admin import TOPIC_SOURCE, Config
 from nebula.client.core.consuming.positions import measure_whole_batches
 from nebula.client.core.records.committed_batches import committed_between, header_at
 from nebula.cluster.config_edits import topic_defaults

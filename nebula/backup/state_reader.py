@@ -3,9 +3,9 @@
 from collections.abc import Iterable
 from typing import Any
 
-from nebula.backup.cluster_access import GROUP_SOURCE, ClusterAccess, configs_set_at
+from nebula.backup.cluster_access import ClusterAccess, configs_set_at
 from nebula.client.core.administration.acls import Acl
-from nebula.client.core.administration.admin import GROUP
+from nebula.client.core.administration.admin import GROUP, GROUP_SOURCE
 from nebula.client.reports import require_report
 from nebula.cluster.access.quotas import Entity
 from nebula.errors.client import InvalidRequest, NotAuthorised

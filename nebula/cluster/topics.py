@@ -111,9 +111,9 @@ class Topic:
     """The share group whose retries it holds; None unless it is a retry topic."""
 
     @property
-    def matches_patterns(self) -> bool:
-        """Whether a subscription by pattern can include it."""
-        return not self.holds_schedules and self.retries is None
+    def holds_waiting_records(self) -> bool:
+        """Whether it holds schedules or retries. No subscription by pattern includes such a topic."""
+        return self.holds_schedules or self.retries is not None
 
     @property
     def is_internal(self) -> bool:

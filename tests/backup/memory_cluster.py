@@ -12,9 +12,6 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup.checking import verify_backup
 from nebula.backup.cluster_access import (
-    GROUP_SOURCE,
-    NODE_SOURCE,
-    TOPIC_SOURCE,
     UNCOMMITTED,
     ClusterAccess,
     ShareProgress,
@@ -24,7 +21,7 @@ from nebula.backup.places import BackupBucket
 from nebula.backup.procedures import Restore, RestoreOptions
 from nebula.backup.restoring import TopicToRestore
 from nebula.client import GroupRow, Node
-from nebula.client.core.administration.admin import TOPIC, Config
+from nebula.client.core.administration.admin import GROUP_SOURCE, NODE_SOURCE, TOPIC, TOPIC_SOURCE, Config
 from nebula.client.core.consuming.offsets import COMMITTED, Fetched
 from nebula.cluster.config_edits import topic_defaults
 from nebula.cluster.configs import DEFINITIONS, RESTORING

@@ -88,10 +88,9 @@ class RetentionPreview:
         return list(filter(partial(self._authorizer.may, request.reader, Operation.DESCRIBE, Resource.GROUP), names))
 
     async def status(self, name: str, may_see_group: Callable[[str], bool]) -> RetentionStatus:
-        """What will happen to a topic's records, and why. :raises UnknownTopic: there is no such topic."""
+        """Describe a topic's retention. :raises UnknownTopic: there is no such topic."""
         topic, state = self._topic(name), self._cluster.state
         replicas, rows = await self._plans(topic, dict(topic.configs))
-        hosts = {node for each in topic.partitions for node in each.hosts}
         times_ms = [row.oldest_ms for row in rows if row.oldest_ms is not None]
         oldest_ms = min((each for each in times_ms if each >= 0), default=None)
         delaying = await self._delaying(topic, rows)
@@ -102,7 +101,7 @@ class RetentionPreview:
             "text": "",
             "command": limit_command(name, topic.configs),
             "bytes": sum(each.bytes for each in replicas.values()),
-            "silent_nodes": sorted(hosts - replicas.keys()),
+            "silent_nodes": sorted(_hosts_of(topic) - replicas.keys()),
             "oldest_s": None if oldest_ms is None else max(0, self._clock.wall_ms() - oldest_ms) / 1000,
             "unknown_partitions": len(topic.partitions) - len(times_ms),
             "delayed_by": None if delaying is None else visible,
@@ -149,7 +148,7 @@ class RetentionPreview:
         return replicas, [by_partition[index] for index in range(len(topic.partitions)) if index in by_partition]
 
     async def _ask_hosts[T](self, topic: Topic, call: PeerCall[..., T], *arguments: object) -> dict[NodeName, T]:
-        hosts = sorted({node for each in topic.partitions for node in each.hosts})
+        hosts = sorted(_hosts_of(topic))
         nodes = [node for node in hosts if self._cluster.is_there(node) and self._calls.is_served_by(node, call)]
         responses = await DeferredList([self._calls.ask(node, call, *arguments) for node in nodes], consumeErrors=True)
         return {node: response for node, (succeeded, response) in zip(nodes, responses, strict=True) if succeeded}
@@ -187,10 +186,13 @@ class RetentionPreview:
         async for replica in visit_slowly(list(replicas), self._clock, CHECK_US):
             if (tp := replica.tp) is not None and self._replicas.has(replica):
                 check = ReplicaCheck(replica, tp, topic, policy, self._clock)
-                may_roll = check.is_users_topic and check.rolls_when_passed and policy.segments <= 0
-                if check.is_roll_due(local or policy) or may_roll:
+                if check.should_roll(local or policy, None):
                     check.assume_roll()
                 yield check
+
+
+def _hosts_of(topic: Topic) -> set[NodeName]:
+    return {node for each in topic.partitions for node in each.hosts}
 
 
 def describe_status(status: RetentionStatus) -> str:

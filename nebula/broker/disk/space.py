@@ -29,7 +29,7 @@ MIN_START_BYTES = 1 << 20
 
 
 class Room(IntEnum):
-    """What a node has the space to write. Each value includes the lower ones."""
+    """The kinds of writes for which a node has space. Each value includes the lower ones."""
 
     BALLOTS = 0
     """Ballots, start records, checkpoints and the controller's log."""

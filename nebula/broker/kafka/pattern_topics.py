@@ -77,7 +77,7 @@ class PatternTopics:
     async def _find(self, group: ConsumerGroup, pattern: str, caller: Caller) -> None:
         pace, search = Pace(self._turns), compile_pattern(pattern)
         topics, found = list(self._cluster.state.topics.topics.values()), set[str]()
-        names = (topic.name for topic in topics if topic.matches_patterns)
+        names = (topic.name for topic in topics if not topic.holds_waiting_records)
         while some := list(islice(names, NAMES)):
             matching = search(some)
             found.update(

@@ -1,4 +1,4 @@
-"""Who may connect to a node, and what each may do.
+"""A node's security: who may connect to it, and what each may do.
 
 - `clients`: the authentication and authorization of clients, and the audit log.
 - `trust`: the keys, certificates and join tokens that are derived from the cluster secret. It needs no running node.

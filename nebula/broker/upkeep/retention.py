@@ -88,6 +88,8 @@ class TopicCleaning(NamedTuple):
 class RoundResult:
     """The result of one retention check."""
 
+    is_disk_full: bool = False
+    """Whether the disk of any node was full when the check began."""
     arrivals: list[Arrival] = Factory(list)
     passed: dict[GroupID, Offset] = Factory(dict)
     """For the logs whose tombstones wait for groups, the offset that all groups of the topic have passed."""
@@ -154,7 +156,8 @@ class RetentionRounds:
             local = local_retention(topic.configs) if topic.topic_id in state.tiered else None
             policy = policy_of(topic, topic.configs, state, self._clock.wall_ms())
             rules[topic.name] = TopicCleaning(policy, local, _keeps_tombstones(topic))
-        consumed, found = await self._consumed(self._question(rules)), RoundResult()
+        consumed = await self._consumed(self._question(rules))
+        found = RoundResult(is_disk_full=self._is_disk_full())
         async for replica in visit_slowly(self._replicas.by_name.values(), self._clock, CHECK_US):
             if (tp := replica.tp) is not None and tp.topic in rules and self._replicas.has(replica):
                 self._cleaner.call_replica(replica, self._one, replica, rules[tp.topic], consumed, found)
@@ -177,9 +180,7 @@ class RetentionRounds:
         if tp is None or (topic := self._state().topics.topics.get(tp.topic)) is None:
             return
         check, needs = ReplicaCheck(replica, tp, topic, policy, self._clock), groups.needs(policy.idle_ms, tp)
-        is_large_state = topic.name in COORDINATED and self._is_disk_full() and check.pieces[-1].size > MAX_STATE_BYTES
-        is_passed = (check.is_users_topic or self._is_disk_full()) and check.is_active_passed(needs)
-        if (check.is_roll_due(local or policy) or is_passed or is_large_state) and replica.roll():
+        if check.should_roll(local or policy, needs, found.is_disk_full) and replica.roll():
             check = ReplicaCheck(replica, tp, topic, policy, self._clock)
         own = check.arrivals()
         found.arrivals += own
@@ -242,8 +243,19 @@ class ReplicaCheck:
         self._slow_ms = max(0, clock.wall_ms() - int(clock.wall_s() * 1000))
         self.pieces = pieces_of(replica, slow_ms=self._slow_ms)
 
-    def is_roll_due(self, policy: RetentionConfig) -> bool:
-        """Whether the active segment is too old."""
+    def should_roll(self, policy: RetentionConfig, needs: NeededOffsets | None, is_disk_full: bool = False) -> bool:
+        """Whether the check begins a new segment, so that the active one can be deleted or compacted.
+
+        :param policy: the retention of the local files.
+        :param needs: None if the groups are not known yet. A roll then changes no plan unless they have passed all.
+        """
+        if is_disk_full and self._topic.name in COORDINATED and self.pieces[-1].size > MAX_STATE_BYTES:
+            return True
+        # Retries and schedules keep a passed active segment while there is space.
+        may_free = is_disk_full or not self._topic.holds_waiting_records
+        return self._is_active_old(policy) or (may_free and self._is_active_passed(needs))
+
+    def _is_active_old(self, policy: RetentionConfig) -> bool:
         replica, pieces, now_ms = self.replica, self.pieces, self._now_ms
         facts = pieces[-1], replica.log.ages.active_ms(), replica.log.log_start, replica.high_watermark, now_ms, policy
         if not wants_roll(*facts):  # this needs no system call
@@ -251,22 +263,16 @@ class ReplicaCheck:
         opened_ms = replica.log.ages.arrival_ms(len(pieces) - 2) + self._slow_ms if len(pieces) > 1 else 0
         return opened_ms > now_ms + MAX_FUTURE_MS or wants_roll(*facts, min(now_ms, opened_ms))
 
-    @property
-    def is_users_topic(self) -> bool:
-        """False for retries and schedules, which keep a passed active segment while there is space."""
-        return self._topic.retries is None and not self._topic.holds_schedules
-
-    @property
-    def rolls_when_passed(self) -> bool:
-        """Whether the active segment has records, which are deleted as soon as all groups have passed them."""
-        policy = self.policy
-        return policy.delete and policy.consumed and not policy.consumed_ms and self.pieces[-1].newest_ms >= 0
-
-    def is_active_passed(self, needs: NeededOffsets) -> bool:
+    def _is_active_passed(self, needs: NeededOffsets | None) -> bool:
         """Whether the records of the active segment stay only because it is the active one."""
-        if not (self.rolls_when_passed and needs.known) or needs.every is None:
+        policy, active = self.policy, self.pieces[-1]
+        if not (policy.delete and policy.consumed and not policy.consumed_ms and active.newest_ms >= 0):
             return False
-        return _next_record(self.replica, needs.every, self.pieces[-1].end) >= self.pieces[-1].end
+        if needs is None:
+            return policy.segments <= 0
+        if not needs.known or needs.every is None:
+            return False
+        return _next_record(self.replica, needs.every, active.end) >= active.end
 
     def assume_roll(self) -> None:
         """Continue as if the active segment had been rolled."""

@@ -6,11 +6,11 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
 
-from nebula.backup.cluster_access import CLUSTER_SOURCE, TOPIC_SOURCE, ClusterAccess, configs_set_at
+from nebula.backup.cluster_access import ClusterAccess, configs_set_at
 from nebula.backup.state_reader import StateReader
 from nebula.cli.apply.declaration import Declaration
 from nebula.client import Acl
-from nebula.client.core.administration.admin import TOPIC
+from nebula.client.core.administration.admin import CLUSTER_SOURCE, TOPIC, TOPIC_SOURCE
 from nebula.cluster.access.quotas import Entity
 from nebula.cluster.config_edits import topic_defaults
 from nebula.errors import NotAuthorised, UnsupportedByBroker

@@ -387,7 +387,7 @@ def _is_listed(topic: Topic, caller: Caller) -> bool:
     """Whether a list of all topics has this one. Kafka's clients match patterns against that list, some even its
     internal topics.
     """
-    return topic.matches_patterns or caller.connection.software == "nebula"
+    return not topic.holds_waiting_records or caller.connection.software == "nebula"
 
 
 def _refused(wanted: list[bodies.MetadataRequestTopics]) -> bodies.MetadataResponse:

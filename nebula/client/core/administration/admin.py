@@ -29,8 +29,10 @@ if TYPE_CHECKING:
 TOPIC, BROKER, GROUP = 2, 4, 32
 """Kinds of resources that have configs."""
 SET, DELETE, APPEND = 0, 1, 2
-SET_FOR_GROUP = 8
-"""Kafka's config source for a value that is set on the group."""
+TOPIC_SOURCE, NODE_SOURCE, CLUSTER_SOURCE, DEFAULT_SOURCE, GROUP_SOURCE = 1, 2, 3, 5, 8
+"""Kafka's numbers for the places where a config can be set."""
+OWN_SOURCES = {TOPIC: (TOPIC_SOURCE,), BROKER: (NODE_SOURCE, CLUSTER_SOURCE), GROUP: (GROUP_SOURCE,)}
+"""For each kind of resource, the sources of the values that it does not inherit."""
 OFFSETS_TIMEOUT_S = 3.0
 """Seconds that a description waits for a partition's first and last offset: a little longer than an election.
 Then they are unknown."""
@@ -293,15 +295,12 @@ class TopicCalls:
         response = await self.change(
             apis.DESCRIBE_CONFIGS, _all_configs(kind, name), f"reading the configs of {name!r}", deadline
         )
-        found = parse_configs(response["results"][0]["configs"])
-        if kind == TOPIC:  # it inherits what is set for a node or the cluster
-            return {key: each._replace(default=each.source != 1) for key, each in found.items()}
-        return found
+        return parse_configs(kind, response["results"][0]["configs"])
 
     async def group_configs(self, name: str, deadline: float) -> dict[str, Config]:
         """The configs of a group, which need not exist."""
         found = (await self.configs(name, deadline, GROUP)).values()
-        return {each.name: each._replace(default=each.source != SET_FOR_GROUP) for each in found if not each.read_only}
+        return {each.name: each for each in found if not each.read_only}
 
     async def alter_group_configs(self, name: str | None, changes: Mapping[str, Any], deadline: float) -> None:
         """Set configs of a group; without one, the cluster's defaults and bounds.
@@ -324,7 +323,8 @@ class TopicCalls:
         :raises ClientError: it cannot be reached, or refuses.
         """
         cluster, what = self._cluster, f"reading the configs of node {node}"
-        body = _all_configs(BROKER, str(node)) if group is None else _all_configs(GROUP, group)
+        kind, name = (BROKER, str(node)) if group is None else (GROUP, group)
+        body = _all_configs(kind, name)
 
         async def ask() -> bodies.DescribeConfigsResponseResults:
             await cluster.refresh([])
@@ -334,7 +334,7 @@ class TopicCalls:
                 raise from_kafka(row["error_code"], f"{what}: {row['error_message'] or ''}")
             return row
 
-        return parse_configs((await cluster.retried(what, ask, deadline))["configs"])
+        return parse_configs(kind, (await cluster.retried(what, ask, deadline))["configs"])
 
     async def report(self, path: str, deadline: float, node: int | None = None, topic: str = "") -> Any:
         """Fetch a console API response (`nebula.broker.admin.responses`) over the Kafka port; None if the broker
@@ -485,13 +485,13 @@ def config_edits(changes: Mapping[str, Any]) -> list[bodies.IncrementalAlterConf
     ]
 
 
-def parse_configs(rows: Iterable[bodies.DescribeConfigsResponseConfigs]) -> dict[str, Config]:
-    """The configs of a DescribeConfigs response, by their names."""
+def parse_configs(kind: int, rows: Iterable[bodies.DescribeConfigsResponseConfigs]) -> dict[str, Config]:
+    """The configs of one resource in a DescribeConfigs response, by their names."""
     return {
         each["name"]: Config(
             each["name"],
             each["value"],
-            each["config_source"] not in (1, 2, 3),
+            each["config_source"] not in OWN_SOURCES[kind],
             each["read_only"],
             each["config_source"],
         )
