@@ -47,7 +47,7 @@ UNWELL = re.compile(r"nebula: |BAD |.* DAMAGED |.*One more failure|.* cannot ele
 """Expected lines of a command that ends with an exit code of its own."""
 SERVER = re.compile(r"nebula dev\b|twistd -n nebula\b")
 NODES = re.compile(r"--nodes (\d)")
-BENCHMARK = re.compile(r"python (benchmarks/\w+\.py)([^#\n]*)")
+BENCHMARK = re.compile(r"python (benchmarks/\w+\.py)((?:\\\n|[^#\n])*)")
 STORM = re.compile(r"\b(nebula storm|python -m nebula\.testing\.storm)\b[^#\n]*")
 MAKE = re.compile(r"^make [^#\n]*", re.M)
 SUITE = re.compile(r"^.*\.venv/bin/trial -j3 tests$", re.M)
@@ -236,7 +236,7 @@ class Terminal:
         output = self.run([sys.executable, script, "--help"])
         unknown = [
             word
-            for word in shlex.split(arguments)
+            for word in shlex.split(arguments.replace("\\\n", ""))
             if word.startswith("-") and word not in re.findall(r"[\w-]+", output)
         ]
         assert not unknown, f"{script} has no {unknown}"
