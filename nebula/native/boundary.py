@@ -22,7 +22,8 @@ CLIENT, INBOUND_PEER, OUTBOUND_PEER = range(3)
     LEFTOVER_PERMIT,
     LEFTOVER_BUDGET,
     LEFTOVER_PARTITION,
-) = range(8)
+    LEFTOVER_SAMPLE,
+) = range(9)
 """Kinds of work that the fast path leaves to Python: a whole connection, bytes to send, bytes to send that TLS has
 encrypted already, a peer's frame, OpenSSL's code of a fatal error, a `PermitRequest`, the size of a request that
 waits for the commit budget, and a `PartitionRequest`."""
@@ -344,6 +345,16 @@ class Released(NamedTuple):
     """The unused part of its latest grant."""
     was_refused: bool = False
     """Whether the fast path has returned it. Otherwise Python has taken it back."""
+    taken_batches: int = 0
+    """The batches of the first request in `received` that are appended already. The last `pending_acks` are theirs."""
+
+
+class CommitSample(NamedTuple):
+    """A batch that was just accepted, and whose commit Python wants to time."""
+
+    group: GroupID
+    term: Term
+    end_offset: Offset
 
 
 # ── waits ───────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -399,7 +410,8 @@ class WaitLimits(NamedTuple):
     wake_after_committed: int = NEVER
     """The wait ends when so many bytes of clients are committed."""
     light_bytes: int = 0
-    usual_request_bytes: int = 0
+    max_request_bytes: int = NEVER
+    piece_bytes: int = NEVER
     """See `broker/replicas/commit_budget.py`."""
     max_receive_memory: int = 128 << 20
     """For the buffers of all clients."""
@@ -432,6 +444,8 @@ class WaitReport(NamedTuple):
     """The size of the batches that wait for a frame."""
     keeps_deferred: bool
     """Whether the next wait writes that frame, so that Python need not."""
+    has_resumed: bool
+    """Whether the next wait continues a request that it accepts in pieces."""
     journal_bytes: int
     journal_frames: int
     journal_table: bytes

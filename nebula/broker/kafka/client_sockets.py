@@ -17,6 +17,7 @@ from twisted.internet.defer import Deferred
 from nebula import wire
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.connection import Caller, KafkaConnection
+from nebula.broker.kafka.divided_requests import DividedRequest
 from nebula.broker.kafka.fetch_handover import FetchHandover
 from nebula.broker.kafka.fetch_sessions import Session
 from nebula.broker.kafka.quotas import ClientQuotas
@@ -24,15 +25,17 @@ from nebula.broker.kafka.refusals import code_of, known_code
 from nebula.broker.kafka.revocations import GrantScope, Revocations
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import SHORT_SLICE_S, SlicedQueue, at_turn_end
+from nebula.broker.replicas.appends import CommitCallback
 from nebula.broker.replicas.commit_budget import CommitBudget, ReservedBytes
 from nebula.broker.replicas.fast_path import AttachableConnection, FastPath
 from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.topics import Topic
-from nebula.model import Buffer, DecodeError, Offset, Position
+from nebula.model import Buffer, DecodeError, GroupID, Offset, Position
 from nebula.native.boundary import (
     CLIENT,
     NEVER,
+    CommitSample,
     ConnectionSetup,
     Grants,
     PendingAck,
@@ -40,7 +43,7 @@ from nebula.native.boundary import (
     Released,
     TopicGrant,
 )
-from nebula.records.batch import HEADER_SIZE, read_header
+from nebula.records.batch import read_header
 
 if TYPE_CHECKING:
     from nebula.wire.bodies.core import ProduceResponse
@@ -106,6 +109,7 @@ class ClientSockets:
             fast_path.rules_changed = partial(self._withdraw_grants, fast_path, grants.revocations)
             fast_path.partitions.find_topic = grants.find_topic
             fast_path.request_held = partial(self._request_held, fast_path, grants)
+            fast_path.batch_sampled = partial(self._time_commit, fast_path)
 
     def ready(self, connection: RespondingConnection) -> None:
         """Let `connection` send at the end of the turn, so that the responses to pipelined requests leave together."""
@@ -128,8 +132,23 @@ class ClientSockets:
     def grant_credit(self, connection: RespondingConnection) -> None:
         """Pass an attached client's credit in the commit budget to the fast path."""
         assert self._fast_path is not None
-        credit, connection.account.credit = connection.account.credit, 0
-        self._fast_path.grant_credit(self._attached[connection].fd, credit)
+        account = connection.account
+        credit, account.credit = account.credit, 0
+        self._fast_path.grant_credit(self._attached[connection].fd, credit, self._budget.take_sample(account))
+
+    def _time_commit(self, fast_path: FastPath, connection: RespondingConnection, sample: CommitSample) -> None:
+        """Tell the commit budget how long a batch on the fast path takes to commit."""
+        if sample.group not in fast_path.partitions.led:
+            return
+        reservation = self._budget.begin_sample(connection.account, sample.group)
+
+        def settled(_offset: Offset, error: Exception | None) -> None:
+            self._budget.release(reservation, None if error else sample.group)
+
+        if not _wait_for_commit(fast_path, sample.group, Position(sample.term, sample.end_offset), settled):
+            settled(sample.end_offset, None)
+        if connection.account.follower:  # the fast path serves only the node's own queue
+            fast_path.withdraw(self._attached[connection].fd)
 
     def _withdraw_grants(self, fast_path: FastPath, revocations: Revocations, changed_topics: list[str]) -> None:
         """Withdraw the clients that the latest changes of the cluster concern."""
@@ -234,7 +253,7 @@ class ClientSockets:
             del self._by_name[name][client.fd]
             if not self._by_name[name]:
                 del self._by_name[name]
-        handled = released.produces + released.fetches
+        handled = released.produces + released.fetches + bool(released.taken_batches)
         if client.refund is not None:
             client.refund(released.allowance)
         if client.session is not None and self._fetches is not None:
@@ -244,12 +263,7 @@ class ClientSockets:
         if not connection.open:
             return
         connection.account.credit = max(connection.account.credit, released.credit)
-        acks: list[PendingAck] = []
-        for ack in map(PendingAck._make, released.pending_acks):
-            acks.append(ack)
-            if ack.response or not ack.has_response:
-                self._await_commits(fast_path, connection, acks)
-                acks = []
+        self._take_over_acks(fast_path, connection, released)
         if client.has_valid_grants:
             connection.writable.renew(fast_path.rules)
         identity = released.ungranted_identity
@@ -259,22 +273,30 @@ class ClientSockets:
         elif released.was_refused:
             connection.writable.back_off(self._reactor.seconds())
 
-    def _await_commits(self, fast_path: FastPath, connection: RespondingConnection, acks: list[PendingAck]) -> None:
-        """Send the response to one produce request when its batches are committed."""
-        headers = b"".join(ack.header for ack in acks)
-        slot = PendingProduceResponse(connection, acks[-1].response, acks[-1].version, headers)
-        if acks[-1].has_response:
-            connection.queue_response(slot)
+    def _take_over_acks(self, fast_path: FastPath, connection: RespondingConnection, released: Released) -> None:
+        divided = connection.divided = DividedRequest(released.taken_batches) if released.taken_batches else None
+        acks: list[PendingAck] = []
+        for number, ack in enumerate(map(PendingAck._make, released.pending_acks), 1):
+            acks.append(ack)
+            if ack.response or not ack.has_response:
+                slot = PendingProduceResponse(connection, acks)
+                if divided is not None and number == len(released.pending_acks):
+                    slot.deliver = divided.first_response.callback
+                elif ack.has_response:
+                    connection.queue_response(slot)
+                self._await_commits(fast_path, slot, acks)
+                acks = []
+
+    def _await_commits(self, fast_path: FastPath, slot: PendingProduceResponse, acks: list[PendingAck]) -> None:
+        """Complete the response to one produce request when its batches are committed."""
         uncommitted = 0
         for number, ack in enumerate(acks):
-            replica = fast_path.partitions.led[ack.group]
-            if ack.is_committed or (replica.applied.term == ack.term and replica.applied.offset >= ack.end_offset):
-                slot.committed()
-            else:
-                replica.appends.wait(Position(ack.term, ack.end_offset), partial(slot.settled, number))
-                fast_path.commit_changed(replica)
-                self._budget.assign(connection.account, ack.group)
+            end = Position(ack.term, ack.end_offset)
+            if not ack.is_committed and _wait_for_commit(fast_path, ack.group, end, partial(slot.settled, number)):
+                self._budget.assign(slot.connection.account, ack.group)
                 uncommitted += read_header(ack.header).size
+            else:
+                slot.committed()
         slot.reserve(self._budget, uncommitted)
 
     def _grant(self, fast_path: FastPath, connection: RespondingConnection, identity: bytes, received: bytes) -> bool:
@@ -286,11 +308,22 @@ class ClientSockets:
             return False
 
 
+def _wait_for_commit(fast_path: FastPath, group: GroupID, end: Position, done: CommitCallback) -> bool:
+    """Have `done` called when a batch of the fast path is committed or has failed. Return False if it is committed."""
+    replica = fast_path.partitions.led[group]
+    if replica.applied.term == end.term and replica.applied.offset >= end.offset:
+        return False
+    replica.appends.wait(end, done)
+    fast_path.commit_changed(replica)
+    return True
+
+
 class RespondingConnection(KafkaConnection, AttachableConnection, Protocol):
     """The interface of a client connection that response slots use. `server.py` describes the members."""
 
     asked: float
     writable: Any
+    divided: DividedRequest | None
 
     def caller(self, client_id: str | None) -> Caller: ...
     def detach(self) -> None: ...
@@ -322,12 +355,14 @@ class PendingProduceResponse(ResponseSlot):
     """The encoded response to a produce request. It is sent when all of its batches are committed.
     With acks=0 it is empty, and not queued."""
 
-    __slots__ = ("_budget", "_headers", "_left", "_reservation", "_version")
+    __slots__ = ("_budget", "_headers", "_left", "_reservation", "_version", "deliver")
 
-    def __init__(self, connection: RespondingConnection, frame: Buffer, version: int, headers: bytes) -> None:
+    def __init__(self, connection: RespondingConnection, acks: list[PendingAck]) -> None:
         super().__init__(connection)
-        self.chunks.append(frame)
-        self._version, self._headers, self._left = version, headers, len(headers) // HEADER_SIZE
+        self.chunks.append(acks[-1].response)
+        self._version, self._headers, self._left = acks[-1].version, [ack.header for ack in acks], len(acks)
+        self.deliver: Callable[[Buffer], None] | None = None
+        """Gets the response in place of the connection, if it covers only a part of its request."""
         self._reservation: ReservedBytes | None = None
 
     def reserve(self, budget: CommitBudget, nbytes: int) -> None:
@@ -342,7 +377,9 @@ class PendingProduceResponse(ResponseSlot):
             return
         if self._reservation is not None:
             self._budget.release(self._reservation)
-        if self.chunks[0]:
+        if self.deliver is not None:
+            self.deliver(self.chunks[0])
+        elif self.chunks[0]:
             self.fill(self.chunks)
 
     def settled(self, number: int, _offset: Offset, error: Exception | None) -> None:
@@ -355,7 +392,7 @@ class PendingProduceResponse(ResponseSlot):
             code = row["error_code"] = known_code("Produce", self._version, code_of(error))
             row["error_message"], row["log_start_offset"] = str(error) or None, -1
             tp = topic.get("name") or topic.get("topic_id"), row["index"]
-            self.connection.refused.note(tp, read_header(self._headers, number * HEADER_SIZE), code)
+            self.connection.refused.note(tp, read_header(self._headers[number]), code)
             self.chunks = [b"".join(wire.encode_response(0, self._version, serial, found))]
         self.committed()
 

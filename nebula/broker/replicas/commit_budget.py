@@ -25,7 +25,7 @@ CPU and links, and one for each slow follower (`slow_followers.py`). Rules 1 to 
 8. While current consumers need the node's time, only light requests are accepted (`producer_hold.py`).
 
 The fast path serves the node's own queue: it applies rule 2 to its connections, counts their bytes, and queues here
-(`native/src/produce.c`). It does not measure single commits, so Python handles a few requests as samples.
+(`native/src/produce.c`). It does not measure single commits, so it reports a few batches to Python as samples.
 """
 
 import heapq
@@ -69,7 +69,7 @@ MAX_BEHIND_STALLED_S = 30.0
 FOLLOWER_QUEUE_S = 10.0
 """A connection stays in a follower's queue for so long after its last batch for that follower."""
 SAMPLE_INTERVAL_S, CONNECTION_SAMPLE_INTERVAL_S = 0.05, 0.5
-"""The least time between two requests that are taken from the fast path as samples: of all connections, and of one."""
+"""The least time between two samples from the fast path: of all connections, and of one."""
 PROBE = -1
 """The virtual finish time of a probe."""
 MAX_COMPARED_BATCHES = 32
@@ -173,6 +173,11 @@ class BudgetQueue:
         """The size of the largest request that is accepted in one piece. Some clients send up to 100 MB."""
         return min(max(self.limit, USUAL_REQUEST_BYTES), MAX_TURN_BYTES)
 
+    @property
+    def piece_bytes(self) -> int:
+        """The size of the pieces of a request above `max_request_bytes`."""
+        return min(self.limit // GRANTS_PER_LIMIT, MAX_TURN_BYTES)
+
     # ── connections ─────────────────────────────────────────────────────────────────────────────────────────────────
 
     def admits(self, account: BudgetAccount, size: int) -> bool:
@@ -256,13 +261,14 @@ class BudgetQueue:
 
     # ── the fast path ───────────────────────────────────────────────────────────────────────────────────────────────
 
-    def fast_path_limits(self) -> tuple[int, int, int, int]:
+    def fast_path_limits(self) -> tuple[int, int, int, int, int]:
         """Return the budget's fields of the next `WaitLimits`, from `max_uncommitted` on."""
-        until_round_end = self._round_end - self.committed if self._round_bytes else NEVER
+        wake_after = self._round_end - self.committed if self._round_bytes else NEVER
         if self._queue:
-            return 0, min(until_round_end, self._excess()), LIGHT_BYTES, USUAL_REQUEST_BYTES
-        room = 0 if self.hold.is_on else self.limit - self.uncommitted + self.on_fast_path
-        return room, until_round_end, LIGHT_BYTES, USUAL_REQUEST_BYTES
+            room, wake_after = 0, min(wake_after, self._excess())
+        else:
+            room = 0 if self.hold.is_on else self.limit - self.uncommitted + self.on_fast_path
+        return room, wake_after, LIGHT_BYTES, self.max_request_bytes, self.piece_bytes
 
     def update_fast_path(self, uncommitted: int, committed: int = 0) -> None:
         """Record the bytes that the fast path has now, and those that it has committed since the last call."""
@@ -417,8 +423,7 @@ class CommitBudget:
         return self.queues[account.follower].max_request_bytes
 
     def piece_bytes(self, account: BudgetAccount) -> int:
-        """The size of the pieces of a request above `max_request_bytes`."""
-        return min(self.queues[account.follower].limit // GRANTS_PER_LIMIT, MAX_TURN_BYTES)
+        return self.queues[account.follower].piece_bytes
 
     def admits(self, account: BudgetAccount, size: int) -> bool:
         return self.queues[account.follower].admits(account, size)
@@ -466,12 +471,19 @@ class CommitBudget:
             account.follower_until = now + FOLLOWER_QUEUE_S
 
     def take_sample(self, account: BudgetAccount) -> bool:
-        """Decide whether Python handles a request that has waited on the fast path, so that its commit is timed."""
+        """Decide whether the commit of a request is timed that has waited on the fast path."""
         now = self._clock.seconds()
         if now < max(self._sampled_at + SAMPLE_INTERVAL_S, account.sampled_at + CONNECTION_SAMPLE_INTERVAL_S):
             return False
         self._sampled_at = account.sampled_at = now
         return True
+
+    def begin_sample(self, account: BudgetAccount, group: GroupID) -> ReservedBytes:
+        """Time a batch that the fast path has accepted after `take_sample`, until `release`. It counts there."""
+        self.assign(account, group)
+        reservation = self.reserve(account, 0)
+        reservation.accepted_at = account.sampled_at
+        return reservation
 
     def needs_samples(self, account: BudgetAccount) -> bool:
         """Whether slow quorums are compared with this connection's, so that it is sampled although it does not wait."""

@@ -45,6 +45,7 @@ from nebula.native.boundary import (
     CLIENT,
     INBOUND_PEER,
     OUTBOUND_PEER,
+    CommitSample,
     ConnectionSetup,
     DeferredEntries,
     Endpoint,
@@ -141,8 +142,10 @@ class FastPath:
         self.budget: BudgetQueue | None = None
         self.budget_exceeded: Callable[[Any, int], None] = lambda connection, _size: connection.take_back()
         """Called for a client whose request exceeds the commit budget, and calls `grant_credit`."""
+        self.batch_sampled: Callable[[Any, CommitSample], None] = lambda _connection, _sample: None
+        """Called for a client whose credit was granted with `wants_sample`."""
         self.client_limits: Callable[[], tuple[int, ...]] = lambda: ()
-        """Returns the last fields of `WaitLimits`. The Kafka server sets these three."""
+        """Returns the last fields of `WaitLimits`. The Kafka server sets these four."""
         self.clients: dict[int, AttachableConnection] = {}
         self._connections: dict[int, tuple[AttachableConnection, Callable[[Released], None] | None]] = {}
         self._offered: dict[AttachableConnection, Callable[[], object]] = {}
@@ -162,8 +165,8 @@ class FastPath:
         """Requests that the fast path has responded to."""
         self.next_deadline = math.inf
         """No fetch that waits in the fast path expires before this time."""
-        self.keeps_deferred = False
-        """Whether the next wait has a frame to write, even if nothing arrives."""
+        self.has_work = False
+        """Whether the next wait has a frame to write or a request to continue, even if nothing arrives."""
         self.woke_at = 0.0
         self.stopped = False
         drain.fast_path = self
@@ -333,10 +336,10 @@ class FastPath:
         """Let the next wait accept a client's held request, or return it to Python."""
         self._extension.resume(self._handle, fd)
 
-    def grant_credit(self, fd: int, credit: int) -> None:
+    def grant_credit(self, fd: int, credit: int, wants_sample: bool) -> None:
         """Let the next wait accept so many bytes from a client. They count as uncommitted until its report."""
         assert self.budget is not None
-        self._extension.grant_credit(self._handle, fd, credit)
+        self._extension.grant_credit(self._handle, fd, credit, wants_sample)
         self.budget.update_fast_path(self.budget.on_fast_path + credit)
 
     def request_count(self, fd: int) -> int:
@@ -440,7 +443,7 @@ class FastPath:
             self.fetches += count
         error = OSError(report.fatal_errno, os.strerror(report.fatal_errno)) if report.fatal_errno else None
         self._syncs.synced_in_place(report.sync_times, error, report.synced_bytes)
-        self.keeps_deferred = report.keeps_deferred
+        self.has_work = report.keeps_deferred or report.has_resumed
         if report.deferred_bytes and not report.keeps_deferred:
             self._drain.deferred()
         if report.urgent or report.leftovers or error is not None:
@@ -475,6 +478,8 @@ class FastPath:
                 self.request_held(connection, PermitRequest._make(payload))
             elif kind == boundary.LEFTOVER_BUDGET and fd in self.clients:
                 self.budget_exceeded(connection, payload)
+            elif kind == boundary.LEFTOVER_SAMPLE and fd in self.clients:
+                self.batch_sampled(connection, CommitSample._make(payload))
             elif kind == boundary.LEFTOVER_PARTITION and fd in self.clients:
                 self._awaiting_partitions.add(fd)
                 self.partitions.prepare_for_batch(PartitionRequest._make(payload))

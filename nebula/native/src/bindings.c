@@ -275,18 +275,20 @@ PYTHON_FUNCTION(resume) {
     Connection *connection = connection_argument(fp, args);
     if (connection && connection->hold == HELD) {
         connection->hold = RESUMED;
-        VECTOR_PUSH(fp->resumed, connection);
+        connection_continue_later(fp, connection);
     }
     return none_or_exception();
 }
 
-/* grant_credit(fast_path, fd, credit): the next wait accepts requests of that size, whatever the commit budget. */
+/* grant_credit(fast_path, fd, credit, wants_sample): the next wait accepts so many bytes, whatever the commit budget.
+   With `wants_sample`, it reports one of their batches. */
 PYTHON_FUNCTION(grant_credit) {
-    FastPath *fp = fast_path_argument("grant_credit", args, nargs, 3);
+    FastPath *fp = fast_path_argument("grant_credit", args, nargs, 4);
     Connection *connection = connection_argument(fp, args);
     if (connection && as_integer(args[2], &connection->credit) && connection->awaits_budget) {
         connection->awaits_budget = false;
-        VECTOR_PUSH(fp->resumed, connection);
+        connection->wants_sample = PyObject_IsTrue(args[3]) > 0;
+        connection_continue_later(fp, connection);
     }
     return none_or_exception();
 }
@@ -339,6 +341,7 @@ PYTHON_FUNCTION(release) {
         .uncommitted = connection->uncommitted,
         .credit = connection->credit,
         .was_refused = connection->is_returned && !connection->is_suspended,
+        .taken_batches = (int64_t)connection->taken_batches,
         .ungranted_identity = new_reference(ungranted ? ungranted : Py_None),
     };
     fetcher_release(fp, connection, &released);

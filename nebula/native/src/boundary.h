@@ -185,7 +185,13 @@
     X(PyObject *, positions)          \
     X(int64_t, uncommitted)           \
     X(int64_t, credit)                \
-    X(int64_t, was_refused)
+    X(int64_t, was_refused)           \
+    X(int64_t, taken_batches)
+
+#define CommitSample_FIELDS(X) \
+    X(int64_t, group)          \
+    X(int64_t, term)           \
+    X(int64_t, end_offset)
 
 #define JournalLease_FIELDS(X) \
     X(int64_t, fd)             \
@@ -217,7 +223,8 @@
     X(int64_t, max_uncommitted)      \
     X(int64_t, wake_after_committed) \
     X(int64_t, light_bytes)          \
-    X(int64_t, usual_request_bytes)  \
+    X(int64_t, max_request_bytes)    \
+    X(int64_t, piece_bytes)          \
     X(int64_t, max_receive_memory)   \
     X(int64_t, response_memory)
 
@@ -235,6 +242,7 @@
     X(int64_t, synced_bytes)     \
     X(int64_t, deferred_bytes)   \
     X(int64_t, keeps_deferred)   \
+    X(int64_t, has_resumed)      \
     X(int64_t, journal_bytes)    \
     X(int64_t, journal_frames)   \
     X(PyObject *, journal_table) \
@@ -275,6 +283,7 @@
     X(FetcherSetup)        \
     X(PendingAck)          \
     X(Released)            \
+    X(CommitSample)        \
     X(JournalLease)        \
     X(DeferredEntries)     \
     X(WaitLimits)          \

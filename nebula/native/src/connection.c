@@ -1,6 +1,10 @@
 /* Connections: their receive buffers, the frames in them, and what is sent. */
 #include "fetch.h"
 
+enum {
+    MAX_KEPT_BUFFER = 16 << 20, /* a client's larger buffer is reduced after its request */
+};
+
 Connection *connection_find(FastPath *fp, int64_t fd) {
     return fd >= 0 && (size_t)fd < fp->connections.count ? fp->connections.items[fd] : NULL;
 }
@@ -59,13 +63,20 @@ void connection_suspend(Connection *connection) {
     connection->is_returned = true;
 }
 
-static size_t max_frame_size(const Connection *connection) {
-    return connection->kind == CLIENT ? MAX_CLIENT_FRAME : MAX_PEER_FRAME;
-}
-
 /* A large frame gets space for several, so that few of them are moved. */
 static size_t capacity_for(size_t needed) {
-    return needed + MIN_OF(3 * needed, MAX_CLIENT_FRAME);
+    return needed + MIN_OF(3 * needed, MAX_READ_AHEAD);
+}
+
+/* Whether a frame may be received here. A quarter of the clients' memory is kept for small requests. */
+static bool may_receive(const FastPath *fp, const Connection *connection, size_t size) {
+    size_t needed = FRAME_LENGTH_SIZE + size;
+    if (connection->kind != CLIENT) {
+        return size <= MAX_PEER_FRAME;
+    }
+    size_t with_frame = fp->client_memory - connection->capacity + capacity_for(needed);
+    return size <= MAX_CLIENT_FRAME
+           && (needed <= connection->capacity || with_frame <= (size_t)fp->limits.max_receive_memory / 4 * 3);
 }
 
 /* The frame that has begun fits too. */
@@ -74,7 +85,7 @@ void connection_reserve(FastPath *fp, Connection *connection, size_t size) {
     size_t needed = received + size;
     if (received >= FRAME_LENGTH_SIZE) {
         size_t frame_size = load_u32(connection->buffer + connection->start);
-        if (frame_size <= max_frame_size(connection)) {
+        if (may_receive(fp, connection, frame_size)) {
             needed = MAX_OF(needed, FRAME_LENGTH_SIZE + frame_size);
         }
     }
@@ -86,7 +97,9 @@ void connection_reserve(FastPath *fp, Connection *connection, size_t size) {
     }
     connection->start = 0;
     connection->end = received;
-    if (needed <= connection->capacity) {
+    bool is_oversized = connection->kind == CLIENT && connection->capacity > MAX_KEPT_BUFFER
+                        && connection->capacity > capacity_for(needed);
+    if (needed <= connection->capacity && !is_oversized) {
         return;
     }
     size_t capacity = capacity_for(needed);
@@ -109,27 +122,21 @@ static bool is_held(const Connection *connection) {
     return connection->hold == HELD || connection->awaits_budget;
 }
 
-/* Whether there is memory for the rest of a client's frame. A quarter of it is kept for small requests. */
-static bool may_receive(const FastPath *fp, const Connection *connection, size_t size) {
-    size_t needed = FRAME_LENGTH_SIZE + size;
-    return needed <= connection->capacity
-           || fp->client_memory + capacity_for(needed) <= (size_t)fp->limits.max_receive_memory / 4 * 3;
-}
-
 /* Returns false if the connection has to return to Python. */
 static bool take_frames(FastPath *fp, Connection *connection) {
     if (is_held(connection)) {
-        return connection->end - connection->start <= MAX_CLIENT_FRAME;
+        size_t first_size = FRAME_LENGTH_SIZE + load_u32(connection->buffer + connection->start);
+        return connection->end - connection->start <= first_size + MAX_READ_AHEAD;
     }
     while (connection->end - connection->start >= FRAME_LENGTH_SIZE && !has_failed(fp)) {
         const uint8_t *frame = connection->buffer + connection->start + FRAME_LENGTH_SIZE;
         size_t received = connection->end - connection->start - FRAME_LENGTH_SIZE;
         size_t size = load_u32(frame - FRAME_LENGTH_SIZE);
-        if (!size || size > max_frame_size(connection)) {
+        if (!size || !may_receive(fp, connection, size)) {
             return false;
         }
         if (size > received) {
-            return connection->kind != CLIENT || may_receive(fp, connection, size);
+            return true;
         }
         if (connection->kind == INBOUND_PEER) {
             replication_take_frame(fp, connection, frame, size);
@@ -137,7 +144,7 @@ static bool take_frames(FastPath *fp, Connection *connection) {
             /* A fetch stays in the buffer (invariant 7). Python handles requests that are pipelined behind one. */
             return size == received && fetch_take_request(fp, connection, reader_of(frame, size));
         } else if (!produce_take_request(fp, connection, reader_of(frame, size))) {
-            return is_held(connection);
+            return is_held(connection) || connection->is_resumed;
         }
         connection->start += FRAME_LENGTH_SIZE + size;
     }
@@ -145,7 +152,7 @@ static bool take_frames(FastPath *fp, Connection *connection) {
 }
 
 void connection_take_frames(FastPath *fp, Connection *connection) {
-    if (connection->is_returned) {
+    if (connection->is_returned || connection->is_resumed) {
         return;
     }
     if (!take_frames(fp, connection)
@@ -154,11 +161,24 @@ void connection_take_frames(FastPath *fp, Connection *connection) {
     }
 }
 
+void connection_continue_later(FastPath *fp, Connection *connection) {
+    if (!connection->is_resumed) {
+        connection->is_resumed = true;
+        VECTOR_PUSH(fp->resumed, connection);
+    }
+}
+
 void connections_take_resumed(FastPath *fp) {
-    for (size_t i = 0; i < fp->resumed.count; i++) {
+    size_t count = fp->resumed.count;
+    if (!count) {
+        return;
+    }
+    for (size_t i = 0; i < count; i++) {
+        fp->resumed.items[i]->is_resumed = false;
         connection_take_frames(fp, fp->resumed.items[i]);
     }
-    fp->resumed.count = 0;
+    fp->resumed.count -= count;
+    memmove(fp->resumed.items, fp->resumed.items + count, fp->resumed.count * sizeof *fp->resumed.items);
 }
 
 void connection_send(FastPath *fp, Connection *connection, const struct iovec *parts, size_t count) {

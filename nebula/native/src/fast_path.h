@@ -6,7 +6,7 @@
 
        turn.c        the order of a turn                  partition.c       partitions, commits, progress
        connection.c  buffers, frames and sending          replication.c     Raft's appends and their replies
-       produce.c     Produce requests                     sync.c            the journal, and syncs of segments
+       produce*.c    Produce requests and responses       sync.c            the journal, and syncs of segments
        fetch.c       Fetch requests and sessions          fetch_response.c  when and what a fetch gets
        fetch_read.c  reading a segment for a fetch        bindings.c        the functions that Python calls
        linux_io.c    system calls and the event loop      simulated_io.c    the same for the simulator
@@ -18,7 +18,8 @@
    1. Python's state of a replica is current whenever Python uses it. Each return names the partitions that have
    changed, and Python takes a partition's progress before it touches the replica.
    2. The fast path only accepts. It never refuses, truncates, elects or begins a segment: whatever it does not handle
-      goes to Python as it arrived. A request that lacks only an attached partition with room waits for Python here.
+      goes to Python as it arrived. A request that lacks only an attached partition with room, or its turn in the
+      commit budget, waits for Python here.
    3. Python detaches a partition before it changes the replica. A detached partition takes no batches.
    4. Nothing is acknowledged beyond what a sync has covered that began after the write (durability rule 1). Nothing is
       synced here while Python has a sync in flight, because a failure is reported to only one of two threads that sync
@@ -37,8 +38,9 @@
 
 enum {
     MAX_PEERS = 8,
-    MAX_PENDING_REQUESTS = 256, /* of one client; MAX_PENDING_RESPONSES in kafka/server.py */
-    MAX_CLIENT_FRAME = 4 << 20, /* Python reads larger requests, and accounts for their memory */
+    MAX_PENDING_REQUESTS = 256,   /* of one client; MAX_PENDING_RESPONSES in kafka/server.py */
+    MAX_CLIENT_FRAME = 100 << 20, /* MAX_FRAME in kafka/server.py */
+    MAX_READ_AHEAD = 4 << 20,     /* in a receive buffer, beyond its first frame */
     MAX_PEER_FRAME = 16 << 20,
     SMALL_RESPONSE_BYTES = 64 << 10, /* SMALL_BYTES in kafka/response_memory.py */
     MAX_TURN_BYTES = 2 << 20,        /* of batches; no further client is read in the turn */
@@ -188,6 +190,7 @@ typedef enum {
     LEFTOVER_PERMIT,     /* a PermitRequest, for which the connection is held */
     LEFTOVER_BUDGET,     /* the size of a request that waits for the commit budget */
     LEFTOVER_PARTITION,  /* a PartitionRequest, for which the connection is held */
+    LEFTOVER_SAMPLE,     /* a CommitSample */
 } LeftoverKind;
 
 /* The state of a client's next request. */
@@ -220,6 +223,8 @@ struct Connection {
     int64_t allowance; /* bytes left of the advance on its quota */
     int64_t produces;
     HoldState hold;
+    size_t taken_batches;      /* of the first request in the buffer; they are the last ones in `waiting` */
+    bool is_resumed;           /* it is listed in `resumed` */
     int partition_holds;       /* of the next request */
     PartitionRequest held_for; /* in the latest of them */
     int pending_requests;
@@ -231,6 +236,7 @@ struct Connection {
     int64_t uncommitted;      /* the bytes of the others */
     int64_t credit;
     bool awaits_budget; /* its next request stays in the buffer until Python grants credit */
+    bool wants_sample;  /* Python times the commit of one of its next batches */
 
     Fetcher *fetcher; /* NULL unless the client may fetch */
     int64_t fetches;
@@ -262,7 +268,8 @@ typedef struct {
 
 /* A produce request while it is parsed. */
 typedef struct {
-    Partition *partition;
+    int64_t group;
+    Partition *partition; /* once the batch is checked */
     int32_t index;
     uint8_t *batch;
     size_t size;
@@ -312,6 +319,7 @@ struct FastPath {
     Connections woken_fetchers;
     double next_deadline; /* no waiting fetch expires before it */
     uint64_t request_number;
+    size_t samples;
     Partitions deferred;
     size_t deferred_bytes; /* in no frame yet */
     int sync_socket;       /* to the thread of sync_thread.c; -1 until that is needed */
@@ -413,6 +421,8 @@ void connection_free(FastPath *fp, Connection *connection);
 void connection_reserve(FastPath *fp, Connection *connection, size_t size);
 void connection_feed(FastPath *fp, Connection *connection, struct iovec data);
 void connection_take_frames(FastPath *fp, Connection *connection);
+/* Lists the connection for the next `connections_take_resumed`. */
+void connection_continue_later(FastPath *fp, Connection *connection);
 /* Takes the frames of resumed connections. No connection is read after this in the same turn. */
 void connections_take_resumed(FastPath *fp);
 /* Python keeps what the socket does not take, and the connection is not writable until Python has sent that. */
@@ -425,8 +435,12 @@ void connection_suspend(Connection *connection);
 
 /* produce.c */
 
-/* Accepts a request whole, or returns false and changes no partition. The connection may be held then. */
+/* Accepts a request, or its next piece. Returns false unless the request is complete now. The connection may be held
+   or resumed then. */
 bool produce_take_request(FastPath *fp, Connection *connection, Reader request);
+
+/* produce_response.c */
+
 void produce_send_responses(FastPath *fp);
 /* Returns the descriptors of the clients that wait for a commit of the partition. */
 PyObject *produce_list_clients(const FastPath *fp, const Partition *partition);

@@ -251,7 +251,8 @@ static void read_connection(FastPath *fp, Connection *connection, uint32_t event
         return;
     }
     bool is_turn_full = connection->kind == CLIENT && fp->turn_bytes >= MAX_TURN_BYTES;
-    if (!(events & EPOLLIN) || is_turn_full || connection->is_returned || connection->awaits_budget) {
+    bool has_request = connection->awaits_budget || connection->is_resumed;
+    if (!(events & EPOLLIN) || is_turn_full || connection->is_returned || has_request) {
         return;
     }
     if (receive(fp, connection)) {

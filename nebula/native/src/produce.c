@@ -1,4 +1,9 @@
-/* Produce requests whose batches are all valid and for attached leaders, and the responses that wait for commits. */
+/* Produce requests whose batches are valid and for attached leaders.
+
+   A large request is accepted in *pieces* of whole batches, so that it fills neither a turn nor the commit budget. It
+   stays in the buffer until its last piece. After each piece, the connection has the response for the batches so far.
+   So Python can take over at any time: it handles the other batches, and joins the responses
+   (`broker/kafka/divided_requests.py`). */
 #include "fast_path.h"
 
 #include "crc32c.h"
@@ -12,8 +17,16 @@ enum {
     MAX_VERSION = 13,
     MAX_RECORDS = 1 << 17, /* of a batch; these two limits are those of records/batch.py */
     MAX_RECORDS_PER_BYTE = 4,
-    MAX_PARTITION_HOLDS = 32, /* of one request */
+    MAX_BATCH_BYTES = 4 << 20, /* a larger one would make a turn too long */
+    MAX_PARTITION_HOLDS = 32,  /* of one piece */
 };
+
+/* Some of a request's batches: the range of `produce_batches` from `first` to `end`. */
+typedef struct {
+    size_t first;
+    size_t end;
+    int64_t size; /* in the commit budget */
+} Piece;
 
 typedef struct {
     Reader reader;
@@ -96,17 +109,14 @@ static bool is_admitted(const FastPath *fp, const BatchLimits *admission, const 
            && (!admission->requires_keys || batch_has_keys(batch, oldest_ms, fp->limits.decompress));
 }
 
-static bool read_partition(FastPath *fp, ProduceRequest *request, const TopicGrant *grant) {
-    Reader *reader = &request->reader;
-    int32_t index = read_i32(reader);
-    int64_t size = read_length(reader, request->flexible);
-    const uint8_t *batch = read_bytes(reader, size);
-    read_no_tags(reader, request->flexible);
-    int64_t group = reader->failed ? -1 : granted_group(grant, index);
-    Partition *partition = partition_find(fp, group);
+/* Finds the batch's partition. Returns false unless the batch can be accepted now. */
+static bool check_batch(FastPath *fp, ProduceRequest *request, ProduceBatch *checked) {
+    const uint8_t *batch = checked->batch;
+    int64_t size = (int64_t)checked->size;
+    Partition *partition = checked->partition = partition_find(fp, checked->group);
     if (!partition || !partition->is_attached) {
-        request->lacks_partition = group >= 0;
-        request->lacking = (PartitionRequest){group, 0};
+        request->lacks_partition = true;
+        request->lacking = (PartitionRequest){checked->group, 0};
         return false;
     }
     if (!partition->is_leader || partition->request_number == fp->request_number) {
@@ -114,22 +124,35 @@ static bool read_partition(FastPath *fp, ProduceRequest *request, const TopicGra
     }
     partition->request_number = fp->request_number;
     request->allowance -= size;
-    if (size < BATCH_HEADER_SIZE || request->allowance < 0 || !has_ordinary_header(batch, size)
-        || !continues_producer(request, partition, batch) || !is_admitted(fp, &partition->admission, batch)) {
+    if (request->allowance < 0 || !has_ordinary_header(batch, size) || !continues_producer(request, partition, batch)
+        || !is_admitted(fp, &partition->admission, batch)) {
         return false;
     }
-    ProduceBatch valid = {partition, index, (uint8_t *)batch, (size_t)size};
     if (begins_transaction(partition, batch)
         && !transactions_may_begin(fp, partition, request->transactional_id, batch)) {
-        request->unpermitted = valid;
+        request->unpermitted = *checked;
         return false;
     }
     if (size > partition->capacity) {
         request->lacks_partition = true;
-        request->lacking = (PartitionRequest){group, size};
+        request->lacking = (PartitionRequest){checked->group, size};
         return false;
     }
-    VECTOR_PUSH(fp->produce_batches, valid);
+    return true;
+}
+
+static bool read_partition(FastPath *fp, ProduceRequest *request, const TopicGrant *grant) {
+    Reader *reader = &request->reader;
+    int32_t index = read_i32(reader);
+    int64_t size = read_length(reader, request->flexible);
+    const uint8_t *batch = read_bytes(reader, size);
+    read_no_tags(reader, request->flexible);
+    int64_t group = reader->failed ? -1 : granted_group(grant, index);
+    if (group < 0 || size < BATCH_HEADER_SIZE || size > MAX_BATCH_BYTES) {
+        return false;
+    }
+    VECTOR_PUSH(fp->produce_batches,
+                (ProduceBatch){.group = group, .index = index, .batch = (uint8_t *)batch, .size = (size_t)size});
     return true;
 }
 
@@ -157,9 +180,8 @@ static bool read_topic(FastPath *fp, ProduceRequest *request, PyObject *grants) 
     return true;
 }
 
-/* Fills `produce_topics` and `produce_batches`. Returns false unless every batch can be accepted. */
+/* Fills `produce_topics` and `produce_batches`. Returns false unless the request is well formed, and has grants. */
 static bool read_topics(FastPath *fp, ProduceRequest *request, PyObject *grants) {
-    fp->request_number++;
     fp->produce_topics.count = 0;
     fp->produce_batches.count = 0;
     int64_t count = read_length(&request->reader, request->flexible);
@@ -215,11 +237,13 @@ static void await_commit(FastPath *fp, Connection *connection, const ProduceBatc
     fp->uncommitted += (int64_t)accepted->size;
 }
 
-static void write_partition_response(Buffer *out, const ProduceRequest *request, const ProduceBatch *accepted) {
-    write_i32(out, accepted->index);
+static void write_partition_response(Buffer *out, const ProduceRequest *request, int32_t index,
+                                     const WaitingBatch *accepted) {
+    bool has_append_time = batch_attributes(accepted->header) & ATTRIBUTE_LOG_APPEND_TIME;
+    write_i32(out, index);
     write_i16(out, 0); /* error code */
-    write_i64(out, batch_base_offset(accepted->batch));
-    write_i64(out, accepted->partition->admission.sets_append_time ? batch_max_timestamp(accepted->batch) : -1);
+    write_i64(out, batch_base_offset(accepted->header));
+    write_i64(out, has_append_time ? batch_max_timestamp(accepted->header) : -1);
     write_i64(out, accepted->partition->segment.log_start);
     if (request->version >= RECORD_ERRORS_VERSION) {
         write_length(out, 0, request->flexible);         /* record errors */
@@ -228,23 +252,28 @@ static void write_partition_response(Buffer *out, const ProduceRequest *request,
     write_no_tags(out, request->flexible);
 }
 
-/* Returns the size of the response, with its length. */
-static size_t write_response(Buffer *out, const FastPath *fp, const ProduceRequest *request) {
+/* Writes the response for the request's first `count` batches, which are `accepted`. Returns its size. */
+static size_t write_response(Buffer *out, const FastPath *fp, const ProduceRequest *request,
+                             const WaitingBatch *accepted, size_t count) {
     size_t start = out->size;
+    size_t topic_count = 0;
+    for (size_t done = 0; done < count; topic_count++) {
+        done += (size_t)fp->produce_topics.items[topic_count].batch_count;
+    }
     buffer_extend(out, FRAME_LENGTH_SIZE);
     write_i32(out, request->correlation_id);
     write_no_tags(out, request->flexible);
-    write_length(out, (int64_t)fp->produce_topics.count, request->flexible);
-    const ProduceBatch *accepted = fp->produce_batches.items;
-    for (size_t i = 0; i < fp->produce_topics.count; i++) {
+    write_length(out, (int64_t)topic_count, request->flexible);
+    for (size_t i = 0, done = 0; i < topic_count; i++) {
         ProduceTopic topic = fp->produce_topics.items[i];
+        size_t end = MIN_OF(count, done + (size_t)topic.batch_count);
         if (request->version < TOPIC_ID_VERSION) {
             write_string_length(out, (int64_t)topic.name.iov_len, request->flexible);
         }
         write_bytes(out, topic.name.iov_base, topic.name.iov_len);
-        write_length(out, topic.batch_count, request->flexible);
-        for (int64_t left = topic.batch_count; left; left--) {
-            write_partition_response(out, request, accepted++);
+        write_length(out, (int64_t)(end - done), request->flexible);
+        for (; done < end; done++) {
+            write_partition_response(out, request, fp->produce_batches.items[done].index, &accepted[done]);
         }
         write_no_tags(out, request->flexible);
     }
@@ -254,10 +283,14 @@ static size_t write_response(Buffer *out, const FastPath *fp, const ProduceReque
     return out->size - start;
 }
 
-static void queue_response(FastPath *fp, Connection *connection, const ProduceRequest *request) {
-    size_t response_size = write_response(&connection->responses, fp, request);
-    connection->waiting.items[connection->waiting.count - 1].response_size = response_size;
-    connection->pending_requests++;
+/* Replaces the response for the earlier pieces by one that includes this piece. */
+static void queue_response(FastPath *fp, Connection *connection, const ProduceRequest *request, Piece piece) {
+    WaitingBatch *accepted = connection->waiting.items + connection->waiting.count - piece.end;
+    if (piece.first) {
+        connection->responses.size -= accepted[piece.first - 1].response_size;
+        accepted[piece.first - 1].response_size = 0;
+    }
+    accepted[piece.end - 1].response_size = write_response(&connection->responses, fp, request, accepted, piece.end);
 }
 
 static void hold_for_permit(FastPath *fp, Connection *connection, const ProduceRequest *request) {
@@ -292,7 +325,7 @@ static bool has_too_many_pending(const Connection *connection) {
 
 /* Rule 2 of replicas/commit_budget.py. */
 static bool is_within_budget(const FastPath *fp, const Connection *connection, int64_t size) {
-    bool is_alone = !fp->uncommitted && fp->limits.max_uncommitted > 0 && size <= fp->limits.usual_request_bytes;
+    bool is_alone = !fp->uncommitted && fp->limits.max_uncommitted > 0;
     return is_alone || size <= connection->credit || connection->uncommitted + size <= fp->limits.light_bytes
            || fp->uncommitted + size <= fp->limits.max_uncommitted;
 }
@@ -304,163 +337,108 @@ static void hold_for_budget(FastPath *fp, Connection *connection, int64_t size) 
     leave_to_python(fp, LEFTOVER_BUDGET, connection, PyLong_FromLongLong(size));
 }
 
-bool produce_take_request(FastPath *fp, Connection *connection, Reader reader) {
-    ProduceRequest request = {.reader = reader, .allowance = connection->allowance};
-    if (has_too_many_pending(connection) || !read_request_header(&request)) {
-        return false;
+/* The rest of a request of `size` bytes, or as much of it as fits into a piece; at least one batch. */
+static Piece choose_piece(const FastPath *fp, size_t first, int64_t size) {
+    const ProduceBatch *batches = fp->produce_batches.items;
+    size_t count = fp->produce_batches.count;
+    if (!first && size <= fp->limits.max_request_bytes) {
+        return (Piece){0, count, size};
     }
-    int64_t size = reader.end - reader.at;
-    if (!is_within_budget(fp, connection, size)) {
-        hold_for_budget(fp, connection, size);
-        return false;
+    int64_t max_size = MIN_OF(fp->limits.piece_bytes, MAX_TURN_BYTES);
+    Piece piece = {first, first + 1, (int64_t)batches[first].size};
+    while (piece.end < count && piece.size + (int64_t)batches[piece.end].size <= max_size) {
+        piece.size += (int64_t)batches[piece.end++].size;
     }
-    request.lacks_grant = !bytes_equal(connection->identity, request.identity.iov_base, request.identity.iov_len);
-    if (request.lacks_grant || !read_topics(fp, &request, connection->grants)) {
-        if (request.lacks_grant) {
-            assert(!connection->ungranted_identity);
-            connection->ungranted_identity = new_bytes(request.identity.iov_base, request.identity.iov_len);
-        } else if (request.unpermitted.batch && connection->hold == NOT_HELD) {
-            hold_for_permit(fp, connection, &request);
-        } else if (request.lacks_partition && !PyErr_Occurred()) {
-            hold_for_partition(fp, connection, request.lacking);
+    return piece;
+}
+
+/* Returns false unless every batch of the piece can be accepted. The connection may be held then. */
+static bool check_piece(FastPath *fp, Connection *connection, ProduceRequest *request, Piece piece) {
+    fp->request_number++;
+    for (size_t i = piece.first; i < piece.end; i++) {
+        if (check_batch(fp, request, &fp->produce_batches.items[i])) {
+            continue;
+        }
+        if (request->unpermitted.batch && connection->hold == NOT_HELD) {
+            hold_for_permit(fp, connection, request);
+        } else if (request->lacks_partition && !PyErr_Occurred()) {
+            hold_for_partition(fp, connection, request->lacking);
         }
         return false;
     }
+    return !PyErr_Occurred();
+}
+
+/* Successive samples have different batches, because any partition of a request may be the slow one. */
+static void report_sample(FastPath *fp, Connection *connection, Piece piece) {
+    const ProduceBatch *timed = &fp->produce_batches.items[piece.first + fp->samples++ % (piece.end - piece.first)];
+    CommitSample sample = {timed->group, timed->partition->segment.term, batch_end_offset(timed->batch)};
+    connection->wants_sample = false;
+    leave_to_python(fp, LEFTOVER_SAMPLE, connection, pack_CommitSample(sample));
+}
+
+static void accept_piece(FastPath *fp, Connection *connection, const ProduceRequest *request, Piece piece) {
     connection->hold = NOT_HELD;
     connection->partition_holds = 0;
-    connection->credit = MAX_OF(0, connection->credit - size);
-    for (size_t i = 0; i < fp->produce_batches.count; i++) {
+    connection->credit = MAX_OF(0, connection->credit - piece.size);
+    connection->allowance = request->allowance;
+    for (size_t i = piece.first; i < piece.end; i++) {
         accept_batch(fp, &fp->produce_batches.items[i]);
-        await_commit(fp, connection, &fp->produce_batches.items[i], &request);
+        await_commit(fp, connection, &fp->produce_batches.items[i], request);
     }
-    if (request.has_response) {
-        queue_response(fp, connection, &request);
-    } else {
-        histogram_observe(&fp->produce_times, 0);
+    if (request->has_response) {
+        queue_response(fp, connection, request, piece);
     }
-    connection->allowance = request.allowance;
-    connection->produces++;
-    return true;
-}
-
-static bool is_committed(const WaitingBatch *waiting) {
-    return waiting->partition->commit >= waiting->end_offset;
-}
-
-static void forget_batch(FastPath *fp, const WaitingBatch *waiting) {
-    assert(waiting->partition->pending_acks > 0);
-    waiting->partition->pending_acks--;
-    partition_free_if_unused(fp, waiting->partition);
-}
-
-/* Takes committed batches out of the budget, also if their responses cannot be sent yet. */
-static void count_committed(FastPath *fp, Connection *connection) {
-    const WaitingBatch *waiting = connection->waiting.items;
-    while (connection->committed_batches < connection->waiting.count
-           && is_committed(&waiting[connection->committed_batches])) {
-        int64_t size = batch_size(waiting[connection->committed_batches++].header);
-        connection->uncommitted -= size;
-        fp->uncommitted -= size;
-        fp->committed_bytes += size;
-        fp->needs_python |= fp->committed_bytes >= fp->limits.wake_after_committed;
+    if (connection->wants_sample) {
+        report_sample(fp, connection, piece);
     }
 }
 
-/* Sends the responses whose batches are all committed, from the oldest request on (invariant 5). */
-static void send_due_responses(FastPath *fp, Connection *connection) {
-    WaitingBatch *waiting = connection->waiting.items;
-    size_t due_batches = 0;
-    size_t due_bytes = 0;
-    for (size_t i = 0; i < connection->committed_batches; i++) {
-        if (waiting[i].response_size || !waiting[i].has_response) {
-            due_batches = i + 1;
-            due_bytes += waiting[i].response_size;
-        }
+/* Reads the request's structure. Returns false if Python has to handle it. */
+static bool read_request(FastPath *fp, Connection *connection, ProduceRequest *request) {
+    if (!read_request_header(request)) {
+        return false;
     }
-    if (!due_batches) {
-        return;
+    request->lacks_grant = !bytes_equal(connection->identity, request->identity.iov_base, request->identity.iov_len);
+    if (!request->lacks_grant && read_topics(fp, request, connection->grants)) {
+        return true;
     }
-    if (due_bytes) {
-        struct iovec responses = part_of(connection->responses.data, due_bytes);
-        connection_send(fp, connection, &responses, 1);
-        buffer_drop_front(&connection->responses, due_bytes);
-    }
-    for (size_t i = 0; i < due_batches; i++) {
-        if (waiting[i].response_size) {
-            connection->pending_requests--;
-            histogram_observe(&fp->produce_times, fp->now - waiting[i].received_at);
-        }
-        forget_batch(fp, &waiting[i]);
-    }
-    connection->waiting.count -= due_batches;
-    memmove(waiting, waiting + due_batches, connection->waiting.count * sizeof *waiting);
-    connection->committed_batches -= due_batches;
-    if (!connection->is_writable) {
-        connection_return(fp, connection); /* Python stops reading from a client that does not read */
-    }
-}
-
-void produce_send_responses(FastPath *fp) {
-    if (!fp->acks_may_be_due) {
-        return;
-    }
-    fp->acks_may_be_due = false;
-    size_t kept = 0;
-    for (size_t i = 0; i < fp->with_pending_acks.count; i++) {
-        Connection *connection = fp->with_pending_acks.items[i];
-        count_committed(fp, connection);
-        if (connection->is_writable && !has_failed(fp)) {
-            send_due_responses(fp, connection);
-        }
-        if (connection->waiting.count) {
-            fp->with_pending_acks.items[kept++] = connection;
-        }
-    }
-    fp->with_pending_acks.count = kept;
-}
-
-static bool waits_for(const Connection *connection, const Partition *partition) {
-    for (size_t i = 0; i < connection->waiting.count; i++) {
-        if (connection->waiting.items[i].partition == partition) {
-            return true;
-        }
+    if (request->lacks_grant) {
+        assert(!connection->ungranted_identity);
+        connection->ungranted_identity = new_bytes(request->identity.iov_base, request->identity.iov_len);
     }
     return false;
 }
 
-PyObject *produce_list_clients(const FastPath *fp, const Partition *partition) {
-    PyObject *descriptors = PyList_New(0);
-    for (size_t i = 0; partition && partition->pending_acks && i < fp->with_pending_acks.count; i++) {
-        const Connection *connection = fp->with_pending_acks.items[i];
-        if (waits_for(connection, partition)) {
-            append_new(descriptors, PyLong_FromLongLong(connection->endpoint.fd));
-        }
+bool produce_take_request(FastPath *fp, Connection *connection, Reader reader) {
+    ProduceRequest request = {.reader = reader, .allowance = connection->allowance};
+    if (connection->taken_batches && !connection->credit && fp->turn_bytes >= 2 * MAX_TURN_BYTES) {
+        connection_continue_later(fp, connection);
+        return false;
     }
-    return descriptors;
-}
-
-PyObject *produce_release(FastPath *fp, Connection *connection) {
-    PyObject *pending = PyList_New(0);
-    const uint8_t *response = connection->responses.data;
-    for (size_t i = 0; i < connection->waiting.count; i++) {
-        const WaitingBatch *waiting = &connection->waiting.items[i];
-        PendingAck ack = {
-            .group = waiting->partition->segment.group,
-            .term = waiting->partition->segment.term,
-            .end_offset = waiting->end_offset,
-            .is_committed = is_committed(waiting),
-            .header = new_bytes(waiting->header, BATCH_HEADER_SIZE),
-            .version = waiting->version,
-            .response = new_bytes(response, waiting->response_size),
-            .has_response = waiting->has_response,
-        };
-        append_new(pending, pack_PendingAck(ack));
-        if (waiting->response_size) {
-            response += waiting->response_size;
-        }
-        forget_batch(fp, waiting);
+    if ((!connection->taken_batches && has_too_many_pending(connection)) || !read_request(fp, connection, &request)) {
+        return false;
     }
-    connection->waiting.count = 0;
-    VECTOR_REMOVE(fp->with_pending_acks, connection);
-    return pending;
+    Piece piece = choose_piece(fp, connection->taken_batches, reader.end - reader.at);
+    if (!is_within_budget(fp, connection, piece.size)) {
+        hold_for_budget(fp, connection, piece.size);
+        return false;
+    }
+    if (!check_piece(fp, connection, &request, piece)) {
+        return false;
+    }
+    accept_piece(fp, connection, &request, piece);
+    if (piece.end < fp->produce_batches.count) {
+        connection->taken_batches = piece.end;
+        connection_continue_later(fp, connection);
+        return false;
+    }
+    if (request.has_response) {
+        connection->pending_requests++;
+    } else {
+        histogram_observe(&fp->produce_times, 0);
+    }
+    connection->taken_batches = 0;
+    connection->produces++;
+    return true;
 }

@@ -207,6 +207,7 @@ PyObject *wait_end(FastPath *fp) {
         .synced_bytes = fp->synced_bytes,
         .deferred_bytes = (int64_t)fp->deferred_bytes,
         .keeps_deferred = fp->deferred_bytes && overlap_is_possible(fp),
+        .has_resumed = fp->resumed.count > 0,
         .journal_bytes = fp->journal.nbytes,
         .journal_frames = fp->journal.frames,
         .journal_table = new_bytes(fp->journal.table.data, fp->journal.frames ? fp->journal.table.size : 0),

@@ -105,8 +105,8 @@ class SimulatedReactor:
             FastPath.resume(fast_path, fd)
             self._has_work = True
 
-        def grant_credit(fd: int, credit: int) -> None:
-            FastPath.grant_credit(fast_path, fd, credit)
+        def grant_credit(fd: int, credit: int, wants_sample: bool) -> None:
+            FastPath.grant_credit(fast_path, fd, credit, wants_sample)
             self._has_work = True
 
         fast_path.deferred_synced, fast_path.resume, fast_path.grant_credit = deferred_synced, resume, grant_credit
@@ -146,7 +146,7 @@ class SimulatedReactor:
                 assert replica.take_progress or is_submitted or replica.raft.tail.idle  # a check must not refresh it
             fast_path.simulate(self, self._turns(fast_path))
             self._wake_at(fast_path.next_deadline)
-            self._has_work |= fast_path.keeps_deferred
+            self._has_work |= fast_path.has_work
         readable, self._readable = self._readable, {}
         for end in readable:
             end.take([])
