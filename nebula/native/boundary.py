@@ -392,7 +392,6 @@ class WaitLimits(NamedTuple):
     max_sync_files: int
     max_sync_bytes: int
     max_sync_us: int
-    min_sync_bytes: int = 0
     overlaps_syncs: bool = False
     """Whether the turns continue while a frame is synced (`src/overlap.c`)."""
     max_deferred_bytes: int = 0

@@ -12,88 +12,25 @@ Rules:
    the thread tries again until there is one.
 
 Small rounds on a quick disk are synced in place, which is cheaper than waking a thread; all others go to one thread of
-this object, so that a slow disk never stops the reactor. Most rounds have one file, the node's journal
-(`storage/journal.py`).
+this object, so that a slow disk never stops the reactor (`sync_modes.py`). Most rounds have one file, the node's
+journal (`storage/journal.py`).
 """
 
-import threading
-from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 
 from twisted.logger import Logger
 
 from nebula.broker.disk.slow_syncs import SlowSyncs
+from nebula.broker.disk.sync_modes import INLINE_FILES, QUICK_S, SyncMode, SyncModes
 from nebula.broker.disk.system import SYNCFS_FROM_FILES, SYSTEM, FileSystemSync, SyncFileSystem, System
 from nebula.broker.process.counters import Histogram
 from nebula.broker.process.jobs import ThreadedReactor
 from nebula.model import DiskFailed
-from nebula.storage.background import ErrorCallback, Work
+from nebula.storage.background import ErrorCallback
 from nebula.storage.disk import NONE_LEFT, PARKED, Syncable, has_none_left
-
-INLINE_FILES = 16
-"""Maximum number of files in a small round. The reactor waits for one fdatasync after the other."""
-
-QUICK_S = 0.015
-"""Small rounds are synced in place while most of the latest took less than this. Reads wait so long then;
-publishes would wait for the round anyway. On the thread, large batches cost half as much again."""
-
-FLUSH_BYTES = 256 << 10
-"""A round below this size, a *flush*, measures the disk's latency and not its bandwidth."""
-
-OVERLAPPED_FLUSH_S = 0.001
-"""While flushes take so long, as on network storage, the fast path keeps turning during its own
-(`native/src/overlap.c`). A record then waits for one and a half syncs, and not for three. On a quicker disk, waking a
-thread costs more than that gains."""
-
-LOCAL_FLUSH_S, LOCAL_FLUSH_MEMORY = OVERLAPPED_FLUSH_S / 2, 100
-"""A flush below this duration shows a local disk, so that this many further ones are not overlapped. If they are slow,
-they wait for a checkpoint or for a CPU, and a second thread would only add to the load."""
-
-SLOW_FLUSH_S = 0.005
-"""While flushes take so long, they go to the thread, so that Python does not wait for them either.
-That doubles the CPU time."""
 
 PAUSE_S = 0.02
 """Seconds between attempts to open a directory."""
-
-LATEST = 9
-"""The number of recent sync rounds considered. An average would mislead: one slow round says nothing about the next."""
-MOST = LATEST // 2 + 1
-
-LONG_S, SLOW_DISK_PENALTY_S = 0.25, 300.0
-"""A disk that once took `LONG_S` for a round may do so again, and each time the whole node would pause; after a pause
-of a second it would lose all its leaderships. So nothing is synced in place for a while: `SLOW_DISK_PENALTY_S` after a
-round of twice that length, and less by the square after a shorter one. Pauses of 0.1 s are usual during a checkpoint,
-and must not end the fast path's own syncs."""
-
-
-class _RecentRounds:
-    """Counts the slow ones among the `LATEST` rounds."""
-
-    def __init__(self) -> None:
-        self._bits = self.slow = 0
-
-    def add(self, count: int, *, is_slow: bool) -> None:
-        self._bits = (self._bits << count | is_slow * ((1 << count) - 1)) % (1 << LATEST)
-        self.slow = self._bits.bit_count()
-
-
-class _SlowFlushes:
-    """Tracks whether flushes take at least some time: from when nearly all of the latest did,
-    until half of them are quicker."""
-
-    def __init__(self, seconds: float, local_s: float = 0.0) -> None:
-        """After a flush below `local_s`, slow ones are not usual for `LOCAL_FLUSH_MEMORY` flushes."""
-        self._seconds, self._local_s = seconds, local_s
-        self._latest = _RecentRounds()
-        self._since_local = LOCAL_FLUSH_MEMORY
-        self.are_usual = False
-
-    def observe(self, seconds: float, count: int) -> None:
-        self._latest.add(count, is_slow=seconds >= self._seconds)
-        self._since_local = 0 if seconds < self._local_s else self._since_local + count
-        needed = MOST if self.are_usual else LATEST - 1
-        self.are_usual = self._latest.slow >= needed and self._since_local >= LOCAL_FLUSH_MEMORY
 
 
 class _Round:
@@ -185,21 +122,12 @@ class GroupCommit:
         Nothing is synced in place while `is_disk_stalled`.
         """
         self._system = system
-        self._is_disk_stalled = is_disk_stalled
+        self.modes = SyncModes(system.monotonic, is_disk_stalled, inline_bytes)
         self._slow_syncs = slow_syncs or SlowSyncs(system.monotonic)
         self._given_at: float | None = None
         """When the thread got the round that it has now."""
         self._sync = sync or system.files.fdatasync
-        self._inline_bytes = inline_bytes
         self._syncfs = FileSystemSync(sync_system, system.files)
-        self._small_rounds, self._bulk_rounds = _RecentRounds(), _RecentRounds()
-        """A round is slow from `QUICK_S`. Slow rounds that are no flushes count only in the second,
-        because a disk with little bandwidth may still flush quickly."""
-        self._overlapped_flushes = _SlowFlushes(OVERLAPPED_FLUSH_S, LOCAL_FLUSH_S)
-        self._slow_flushes = _SlowFlushes(SLOW_FLUSH_S)
-        self._latest_flushes: deque[float] = deque(maxlen=LATEST)
-        self._min_inline_bytes, self._max_inline_bytes = 0, inline_bytes
-        self._wary_until = float("-inf")
         self._duplicates = duplicates
         self._waiting = self._round()
         self._busy = False
@@ -223,11 +151,6 @@ class GroupCommit:
         """How long the round on the thread has been running; 0 if there is none."""
         return 0.0 if self._given_at is None else self._system.monotonic() - self._given_at
 
-    @property
-    def flush_s(self) -> float:
-        """The disk's latency: the duration of the quickest recent flush."""
-        return min(self._latest_flushes, default=0.0)
-
     def request(self, files: Iterable[Syncable], nbytes: int, done: ErrorCallback) -> None:
         """Call `done(None)` once all that `files` hold now is on disk, or `done(error)` if that will never be known.
 
@@ -238,7 +161,11 @@ class GroupCommit:
             self._call(done, self._refusal())
             return
         files = list(files)
-        if files and not (self._busy or self._waiting.done or self.slower_s) and self._is_quick(len(files), nbytes):
+        if (
+            files
+            and not (self._busy or self._waiting.done or self.slower_s)
+            and self.modes.is_quick(len(files), nbytes)
+        ):
             fds = {file.fileno() for file in files}
             if min(fds) >= 0:
                 return self._sync_at_once(list(fds), nbytes, done)
@@ -251,16 +178,16 @@ class GroupCommit:
         if not self._busy:
             self._run_rounds()
 
-    def in_place(self) -> tuple[int, int, int, int, bool]:
+    def in_place(self) -> tuple[int, int, int, bool]:
         """Return the limits for a round that the fast path syncs by itself:
-        the most files, bytes and microseconds, the fewest bytes, and whether its turns continue meanwhile.
+        the most files, bytes and microseconds, and whether its turns continue meanwhile.
 
         The number of files is 0 on a slow disk, and -1 while a round runs (rule 1).
         """
-        least = self._min_inline_bytes
-        quick = self._failed is None and not (self._stopped or self.slower_s) and self._is_quick(1, least)
-        overlaps = self._overlapped_flushes.are_usual and not least
-        return -1 if self._busy else INLINE_FILES * quick, self._max_inline_bytes, int(QUICK_S * 1e6), least, overlaps
+        mode = self.modes.mode
+        is_quick = mode is not SyncMode.ON_THREAD and self._failed is None and not (self._stopped or self.slower_s)
+        max_files = -1 if self._busy else INLINE_FILES * is_quick
+        return max_files, self.modes.max_bytes, int(QUICK_S * 1e6), mode is SyncMode.OVERLAPPED
 
     def synced_in_place(
         self, rounds: Sequence[tuple[float, int]], error: BaseException | None, nbytes: int = 0
@@ -275,7 +202,7 @@ class GroupCommit:
             self.rounds += count
             self.timing.observe(seconds, count)
             self._slow_syncs.observe(seconds, nbytes=mean_bytes)
-            self._expect(seconds, mean_bytes, min(count, LATEST))
+            self.modes.observe(seconds, 1, mean_bytes, count)
 
     def _sync_at_once(self, fds: Sequence[int], nbytes: int, done: ErrorCallback) -> None:
         """Run the commonest round: in place, and by the files' own descriptors."""
@@ -309,22 +236,6 @@ class GroupCommit:
         for fd in fds:
             self._sync(fd)
 
-    def _expect(self, seconds: float, nbytes: int, count: int = 1) -> None:
-        """Record that `count` small rounds took so long each."""
-        if nbytes < FLUSH_BYTES:
-            self._overlapped_flushes.observe(seconds, count)
-            self._slow_flushes.observe(seconds, count)
-            self._latest_flushes.extend([seconds] * count)
-            self._min_inline_bytes = FLUSH_BYTES if self._slow_flushes.are_usual else 0
-        else:
-            self._bulk_rounds.add(count, is_slow=seconds >= QUICK_S)
-            self._max_inline_bytes = FLUSH_BYTES if self._bulk_rounds.slow >= MOST else self._inline_bytes
-        if nbytes < FLUSH_BYTES or seconds < QUICK_S:
-            self._small_rounds.add(count, is_slow=seconds >= QUICK_S)
-        if seconds > LONG_S:
-            wary_s = SLOW_DISK_PENALTY_S * min(1.0, seconds / (2 * LONG_S)) ** 2
-            self._wary_until = max(self._wary_until, self._system.monotonic() + wary_s)
-
     def stop(self) -> None:
         """Complete the requested syncs, report them, and end the thread. Blocks for as long as the disk takes."""
         self._stopped = True
@@ -357,15 +268,7 @@ class GroupCommit:
         self._thread.give(current)
 
     def _is_inline(self, current: _Round) -> bool:
-        return not current.files or self._is_quick(len(current.files), current.nbytes)
-
-    def _is_quick(self, files: int, nbytes: int) -> bool:
-        """Whether syncing this many files and bytes is expected to be quick."""
-        if not self._min_inline_bytes <= nbytes < self._max_inline_bytes:
-            return False
-        if self._small_rounds.slow >= MOST or self._is_disk_stalled():
-            return False
-        return self._system.monotonic() >= self._wary_until and files <= INLINE_FILES
+        return not current.files or self.modes.is_quick(len(current.files), current.nbytes)
 
     def _run_inline(self, current: _Round) -> None:
         self._busy = True
@@ -400,8 +303,7 @@ class GroupCommit:
         if current.files:
             self.timing.observe(current.seconds)
             self._slow_syncs.observe(current.seconds, len(current.files), current.nbytes)
-            if len(current.files) <= INLINE_FILES and current.nbytes < self._inline_bytes:
-                self._expect(current.seconds, current.nbytes)
+            self.modes.observe(current.seconds, len(current.files), current.nbytes)
         if self._failed is None and current.error is not None:
             self._failed = current.error
         for done in current.done:
@@ -412,99 +314,3 @@ class GroupCommit:
             done(error)
         except Exception:  # one caller's bug must not lose the other callers' results
             self.log.failure("a callback after a sync round failed")
-
-
-class _Task:
-    """One piece of work; its fields are guarded by the thread's lock."""
-
-    __slots__ = ("_lock", "done", "error", "state", "work")
-
-    def __init__(self, work: Work, done: ErrorCallback, lock: threading.Condition) -> None:
-        self.work = work
-        self.done = done
-        self.error: BaseException | None = None
-        self.state = "waiting"
-        """waiting → running → over → reported; or withdrawn."""
-        self._lock = lock
-
-    def withdraw(self) -> None:
-        """See `nebula.storage.background.BackgroundJob`."""
-        with self._lock:
-            while self.state == "running":
-                self._lock.wait()
-            self.state = "withdrawn"
-
-
-class FileThread:
-    """A thread for slow work on files. A node has one for checkpoints, indexes and start records, and one for removals.
-
-    One thread, so that what is given first is done first, and so that this work never competes with the sync rounds by
-    more than one I/O request.
-
-    A `nebula.storage.background.Background`; started by the first work, ended by `stop`.
-    """
-
-    log = Logger()
-
-    def __init__(
-        self,
-        reactor: ThreadedReactor,
-        failed: Callable[[BaseException], None],
-        system: System = SYSTEM,
-        name: str = "background",
-    ) -> None:
-        """Calls `failed(error)` if a `done` raises, which means that the disk failed."""
-        self._failed = failed
-        self._lock = threading.Condition()
-        self._thread = system.thread(reactor, name, self._run, self._over)
-        self._stopped = self._abandoned = False
-        self.queued = 0
-        """The tasks that wait or run."""
-
-    def submit(self, work: Work, done: ErrorCallback) -> _Task:
-        """Queue `work`; after `stop` nothing is begun any more, and nothing called."""
-        task = _Task(work, done, self._lock)
-        if self._stopped:
-            task.state = "withdrawn"
-        else:
-            self.queued += 1
-            self._thread.give(task)
-        return task
-
-    def stop(self) -> None:
-        """End the thread after the queued work, without reporting its results."""
-        self._stopped = True
-        self._thread.stop()
-
-    def abandon(self) -> None:
-        """End the thread after the work that runs now, and drop the queued work."""
-        self._abandoned = True
-        self.stop()
-
-    def _run(self, task: _Task) -> None:
-        """Run a task, on the thread."""
-        with self._lock:
-            if task.state == "withdrawn" or self._abandoned:
-                return
-            task.state = "running"
-        try:
-            task.work()
-        except BaseException as error:  # reported to the submitter; the thread must survive
-            task.error = error
-        with self._lock:
-            task.state = "over"
-            self._lock.notify_all()
-
-    def _over(self, task: _Task) -> None:
-        """The work is over: report it."""
-        self.queued -= 1
-        if task.state != "over":
-            return
-        task.state = "reported"
-        try:
-            task.done(task.error)
-        except OSError as error:
-            self._failed(error)
-        except Exception as error:  # a bug, after which the state of the files is unknown
-            self.log.failure("a background task failed")
-            self._failed(error)

@@ -6,9 +6,10 @@ import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 
-from nebula.broker.disk.commit import FileThread, GroupCommit
+from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.disk.deleted_files import DeletedFiles
 from nebula.broker.disk.descriptors import Descriptors, max_open_files, max_sync_duplicates
+from nebula.broker.disk.file_thread import FileThread
 from nebula.broker.disk.files import RealDisk, lock_directory
 from nebula.broker.disk.probe import DiskProbe
 from nebula.broker.disk.slow_syncs import SlowSyncs

@@ -13,7 +13,7 @@ Rules:
 from collections.abc import Callable, Mapping
 from math import inf
 
-from nebula.broker.disk.commit import FLUSH_BYTES
+from nebula.broker.disk.sync_modes import FLUSH_BYTES
 from nebula.rare_branches import mark_rare
 
 LIGHT_BYTES = 32 << 10

@@ -212,7 +212,6 @@
     X(int64_t, max_sync_files)       \
     X(int64_t, max_sync_bytes)       \
     X(int64_t, max_sync_us)          \
-    X(int64_t, min_sync_bytes)       \
     X(int64_t, overlaps_syncs)       \
     X(int64_t, max_deferred_bytes)   \
     X(PyObject *, journal)           \

@@ -191,7 +191,7 @@ bool sync_turn(FastPath *fp) {
         overlap_finish(fp);
     }
     double started_at = fp->io->now(fp);
-    bool is_quick = fp->limits.min_sync_bytes <= (int64_t)size && (int64_t)size < fp->limits.max_sync_bytes;
+    bool is_quick = (int64_t)size < fp->limits.max_sync_bytes;
     bool may_sync = is_quick && fp->limits.max_sync_files > 0 && !fp->deferred.count; /* invariant 4 */
     if (!may_sync || has_failed(fp) || !(is_large ? sync_by_segments(fp, written) : sync_by_journal(fp, written))) {
         sync_leave_to_python(fp);

@@ -9,7 +9,8 @@ from typing import cast
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.disk.commit import LATEST, LOCAL_FLUSH_MEMORY, LONG_S, QUICK_S, SLOW_DISK_PENALTY_S, GroupCommit
+from nebula.broker.disk.commit import GroupCommit
+from nebula.broker.disk.sync_modes import LATEST, LOCAL_FLUSH_MEMORY, LONG_S, QUICK_S, SLOW_DISK_PENALTY_S, SLOW_FLUSH_S
 from nebula.broker.disk.system import SYSTEM, System
 from nebula.broker.process.jobs import WorkThread
 from nebula.model import DiskFailed
@@ -95,14 +96,14 @@ class CommitTests(SynchronousTestCase):
     def test_slow_disk_leaves_the_reactor(self) -> None:
         """Broken: small syncs on a disk that has become slow go on stopping the reactor."""
         file = CountingFile()
-        for _ in range(LATEST // 2):
-            self.commit._expect(2 * QUICK_S, 100)
-        self.assertTrue(self.commit._is_quick(1, 1), "a few slow rounds are no slow disk")
-        self.commit._expect(QUICK_S, 100)
+        for _ in range(LATEST - 2):
+            self.commit.modes.observe(2 * SLOW_FLUSH_S, 1, 100)
+        self.assertTrue(self.commit.modes.is_quick(1, 1), "a few slow rounds are no slow disk")
+        self.commit.modes.observe(SLOW_FLUSH_S, 1, 100)
         self.commit.request([file], 1, self.results.append)
         self.reactor.turn()
         self.assertEqual(file.syncs, ["nebula-commit"])
-        while not self.commit._is_quick(1, 1):
+        while not self.commit.modes.is_quick(1, 1):
             self.commit.request([file], 1, self.results.append)
             self.reactor.turn()
         self.commit.request([file], 1, self.results.append)
@@ -131,7 +132,7 @@ class CommitTests(SynchronousTestCase):
         overlaps = []
         for seconds in [0.0002] + [0.002] * LOCAL_FLUSH_MEMORY:
             self.commit.synced_in_place([(seconds, 1)], None)
-            overlaps.append(self.commit.in_place()[4])
+            overlaps.append(self.commit.in_place()[3])
         self.assertEqual(overlaps, [False] * LOCAL_FLUSH_MEMORY + [True])
 
     def test_slow_bulk_rounds_between_quick_flushes(self) -> None:
@@ -142,6 +143,14 @@ class CommitTests(SynchronousTestCase):
                 commit.synced_in_place([(seconds, 1)], None, nbytes)
             files, max_bytes, *_others = commit.in_place()
             self.assertEqual((files > 0, max_bytes > 1 << 20), (True, is_in_place))
+
+    def test_quick_bulk_rounds_end_the_slow_mode(self) -> None:
+        """Broken: a node that has only large writes stays on the thread after its disk has recovered."""
+        commit = GroupCommit(self.reactor)
+        commit.synced_in_place([(SLOW_FLUSH_S, LATEST)], None)
+        self.assertEqual(commit.in_place()[0], 0)
+        commit.synced_in_place([(SLOW_FLUSH_S / 2, LATEST)], None, LATEST << 20)
+        self.assertGreater(commit.in_place()[0], 0)
 
     def test_failure_is_final(self) -> None:
         """Broken: a second fdatasync after a failed one "succeeds",

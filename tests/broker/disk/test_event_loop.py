@@ -5,8 +5,8 @@ from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.disk.commit import LATEST, SLOW_FLUSH_S
 from nebula.broker.disk.deleted_files import LARGE_BYTES
+from nebula.broker.disk.sync_modes import LATEST, SLOW_FLUSH_S
 from nebula.broker.disk.system import FileCalls
 from nebula.broker.process.stalls import stack_of
 from nebula.testing.history.transactions import RecordedTransactions

@@ -7,8 +7,9 @@ from unittest.mock import Mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.disk.commit import FileThread, GroupCommit
+from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.disk.data_directory import DataDirectory
+from nebula.broker.disk.file_thread import FileThread
 from nebula.broker.disk.files import RealDisk, lock_directory
 from nebula.broker.disk.slow_syncs import SlowSyncs
 from nebula.broker.disk.space import Space, retry_if_disk_full

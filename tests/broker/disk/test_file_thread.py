@@ -6,7 +6,7 @@ from functools import partial
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.disk.commit import FileThread
+from nebula.broker.disk.file_thread import FileThread
 from tests.broker.disk.test_commit import CalledReactor
 
 TIER = "quick"

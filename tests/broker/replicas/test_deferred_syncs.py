@@ -6,7 +6,7 @@ from unittest import mock
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula import native
-from nebula.broker.disk import commit
+from nebula.broker.disk import sync_modes
 from nebula.broker.replicas import attached_replicas, fast_path
 from nebula.storage.journal import NodeJournal
 from tests.broker.replicas.test_fast_path import fast_path_of
@@ -105,10 +105,10 @@ class DeferredSyncTests(DeferredSyncCase):
             self.assertGreater(self.total("refreshes"), before)
 
     def test_the_fast_path_writes_the_frames_of_a_disk_that_takes_a_millisecond(self):
-        self.patch(commit, "LOCAL_FLUSH_MEMORY", commit.LATEST)  # the disks are quick while the cluster starts
+        self.patch(sync_modes, "LOCAL_FLUSH_MEMORY", sync_modes.LATEST)  # the disks are quick while the cluster starts
         with self.slow_disks(0.001):
             self.stream(30)
-            self.assertEqual([member.node.data.log_syncs.in_place()[4] for member in self.members], 3 * [True])
+            self.assertEqual([member.node.data.log_syncs.in_place()[3] for member in self.members], 3 * [True])
             with mock.patch.object(NodeJournal, "write", side_effect=AssertionError("Python wrote a frame")):
                 self.stream(30)
             self.assert_a_power_loss_loses_nothing()

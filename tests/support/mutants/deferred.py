@@ -1,6 +1,6 @@
 """Mutants of the batches that the fast path defers to the drain's frames (`native/src/deferred.c`)."""
 
-from nebula.broker.disk.commit import GroupCommit
+from nebula.broker.disk.sync_modes import SyncModes
 from nebula.broker.replicas.attached_replicas import AttachedReplicas
 from nebula.broker.replicas.drain import Drain
 from nebula.storage.journal import NodeJournal
@@ -38,9 +38,9 @@ DEFERRED = (
            AttachedReplicas._record_frames, "chain.journaled(progress.journaled_size)", "pass",
            _by_long("test_a_checkpoint_syncs_the_segments_of_deferred_batches")),
     Mutant("a disk with slow flushes is synced in place",
-           GroupCommit._expect, "self._slow_flushes.are_usual", "False",
+           SyncModes.mode.fget, "self._slow_flushes.are_usual", "False",
            _by("test_the_reactor_does_not_wait_for_a_sync")),
     Mutant("the fast path waits for each sync of a disk that takes a millisecond",
-           GroupCommit.in_place, "self._overlapped_flushes.are_usual", "False",
+           SyncModes.mode.fget, "self._overlapped_flushes.are_usual", "False",
            _by("test_the_fast_path_writes_the_frames_of_a_disk_that_takes_a_millisecond")),
 )

@@ -76,7 +76,7 @@ class LoadMonitor(NodeService):
         # A batch waits for the sync that is in progress, and then for its own.
         granted = Counter[str]()
         for queue in budget.queues.values():
-            queue.unloaded_delay_s = self._congestion.round_trip_s + 2 * self._syncs.flush_s
+            queue.unloaded_delay_s = self._congestion.round_trip_s + 2 * self._syncs.modes.flush_s
             granted += queue.granted
             queue.granted.clear()
         lacks_memory = bool(server.request_memory.waiting or server.response_memory.waiting)

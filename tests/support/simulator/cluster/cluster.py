@@ -181,7 +181,7 @@ class SimulatedCluster:
                     mock.patch("nebula.broker.lifecycle.components.replicas.ReplicaEnvironment", environment)
                 )
                 patched.enter_context(
-                    mock.patch("nebula.broker.disk.commit.SLOW_FLUSH_S", 0.0015)
+                    mock.patch("nebula.broker.disk.sync_modes.SLOW_FLUSH_S", 0.0015)
                 )  # more worlds defer syncs
                 patched.enter_context(mock.patch("nebula.cluster.transactions.delegation.MIN_PARTITIONS", 2))
                 for module in MEASURING:

@@ -8,7 +8,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, NoReturn
 
-from nebula.broker.disk.commit import FileThread
+from nebula.broker.disk.file_thread import FileThread
 from nebula.broker.process.jobs import Job, JobCallback
 from tests.support.simulator.file_system import PowerLost
 from tests.support.simulator.threads import check_job
