@@ -58,7 +58,8 @@ def measure(row: Row, node: int, rounds: int) -> tuple[float, float]:
     """The µs for each record of both sides."""
     times: list[float] = []
     for side in (row.ours, row.baseline) * rounds:
-        clock = partial(process_tree_cpu_s, node) if side.name.endswith("(node)") else time.process_time
+        pid = node if side.name.endswith("(node)") else side.pid
+        clock = partial(process_tree_cpu_s, pid) if pid else time.process_time
         side.prepare()
         gc.freeze()  # otherwise one of the sides would pay for collecting the inputs and the libraries
         began, handled = clock(), side.work()

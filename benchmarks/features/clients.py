@@ -2,12 +2,14 @@
 
 import asyncio
 import threading
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from datetime import timedelta
 from functools import partial
 from itertools import count
 from typing import Any, NamedTuple
+from uuid import uuid4
 
 import confluent_kafka
 from twisted.internet import defer, threads
@@ -101,6 +103,27 @@ class ClientWork:
     async def publish_many(self) -> int:
         return len(await result_of(self._client.publish_many(self._scene.sink, self._scene.rows)))
 
+    async def publish_with_ids(self, waits: bool) -> int:
+        s, prefix = self._scene, next(self._scene.names)
+        if waits:
+            calls = (self._client.publish(s.sink, *row, id=f"{prefix}/{number}") for number, row in enumerate(s.few))
+            return len([await result_of(each) for each in calls])
+        ids = [f"{prefix}/{number}" for number in range(s.count)]
+        return len(await result_of(self._client.publish_many(s.sink, s.rows, ids=ids)))
+
+    async def load_view(self) -> int:
+        view = await result_of(self._client.view(self._scene.source))
+        keys = len(view)
+        await result_of(view.close())
+        return keys
+
+    async def update(self, topic: str) -> int:
+        view = await result_of(self._client.view(topic, into=bytes))
+        for key, value in self._scene.few:
+            await result_of(view.update(key, lambda _state, value=value: value))
+        await result_of(view.close())
+        return len(self._scene.few)
+
     async def consume(self, topic: str) -> int:
         records = await result_of(self._client.consume(topic, until_end=True))
         return len([each async for each in records] if self._runtime.name != "blocking" else list(records))
@@ -140,6 +163,29 @@ def peer_transactions(s: Scene, parts: list[list[Any]]) -> Side:
     return Side("confluent-kafka", publish)
 
 
+def peer_with_headers(s: Scene, record_of: Callable[[bytes], tuple[bytes, list[tuple[str, bytes]]]]) -> Side:
+    """Publish the records with the key and the headers that `record_of` makes from each key."""
+
+    def publish() -> None:
+        for given, value in s.rows:
+            key, headers = record_of(given)
+            s.producer.produce(s.sink, value, key, headers=headers)
+        s.producer.flush()
+
+    return Side("confluent-kafka with headers", partial(s.added, publish))
+
+
+def as_schedule(key: bytes) -> tuple[bytes, list[tuple[str, bytes]]]:
+    """The key and the headers with which any of Kafka's clients schedules a record."""
+    return uuid4().hex.encode(), [("nebula.key", key), ("nebula.at", b"%d" % ((time.time() + 86_400) * 1000))]
+
+
+def peer_view(s: Scene) -> int:
+    values: dict[str, bytes] = {}
+    s.peer_consume(s.source, lambda each: values.setdefault(each.key().decode(), each.value()))
+    return len(values)
+
+
 def client_rows(s: Scene) -> Iterator[Row]:
     packed = s.topic([(*row, HEADERS) for row in s.rows], compression="zstd")
     producing = Side("confluent-kafka", partial(s.peer_produce, s.rows))
@@ -151,6 +197,8 @@ def client_rows(s: Scene) -> Iterator[Row]:
     few, into = len(s.few), {"into": s.model, "retry_undecodable": True}
     parts = [s.rows[at : at + TRANSACTION_RECORDS] for at in range(0, s.count, TRANSACTION_RECORDS)]
     transacting = peer_transactions(s, parts)
+    scheduling = peer_with_headers(s, as_schedule)
+    identifying = peer_with_headers(s, lambda key: (key, [("nebula.id", b"prefix/" + key)]))
     for runtime in runtimes(s.stack, s.cluster.bootstrap):
         work = ClientWork(s, runtime)
 
@@ -161,7 +209,11 @@ def client_rows(s: Scene) -> Iterator[Row]:
         yield Row(side("publish without waiting", work.publish_later, s.rows), producing, s.count)
         yield Row(side("publish dicts without waiting", work.publish_later, keyed), dumping, s.count)
         yield Row(side("publish_many", work.publish_many), producing, s.count)
-        yield Row(side("schedule without waiting", work.publish_later, s.rows, at=timedelta(1)), producing, s.count)
+        yield Row(side("schedule without waiting", work.publish_later, s.rows, at=timedelta(1)), scheduling, s.count)
+        yield Row(side("publish with an ID", work.publish_with_ids, True), producing_each, few)
+        yield Row(side("publish_many with IDs", work.publish_with_ids, False), identifying, s.count)
+        yield Row(side("view", work.load_view), Side("confluent-kafka and a dict", partial(peer_view, s)), s.count)
+        yield Row(side("update of a view", work.update, s.topic()), producing_each, few)
         yield Row(side(f"transactions of {TRANSACTION_RECORDS}", work.transactions, parts), transacting, s.count)
         yield Row(side("table", work.table), Side("confluent-kafka and pyarrow", s.peer_table), s.count)
         yield Row(side("consume", work.consume, s.source), consuming, s.count)

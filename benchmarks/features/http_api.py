@@ -2,9 +2,13 @@
 
 import json
 import socket
+import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import partial
+from http.client import HTTPConnection
+from pathlib import Path
+from subprocess import PIPE, Popen
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -14,18 +18,39 @@ import pyarrow.json
 from features.scene import Row, Scene, Side, for_each, line_of
 
 STREAMS, STREAMED_RECORDS = 50, 20
+EMPTY_RESOURCE = Path(__file__).with_name("empty_resource.py")
+
+
+def post_each(s: Scene, address: str, path: str, has_ids: bool = False) -> int:
+    """POST each of a few records on one connection, as a load balancer does."""
+    stored = 0
+    with closing(HTTPConnection(address)) as connection:
+        for _key, value in s.few:
+            more = {"idempotency-key": next(s.names)} if has_ids else {}
+            connection.request("POST", path, value, {"content-type": "application/json"} | more)
+            stored += b"offset" in connection.getresponse().read()
+    return stored
+
+
+def single_post_rows(s: Scene) -> Iterator[Row]:
+    node, sink = s.cluster.registry_url.removeprefix("http://"), f"/topics/{s.sink}"
+    with ExitStack() as stack:
+        program = stack.enter_context(Popen([sys.executable, EMPTY_RESOURCE], stdout=PIPE))
+        stack.callback(program.terminate)
+        posting = partial(post_each, s, f"127.0.0.1:{int(program.stdout.readline())}", "/")
+        empty = Side("twisted.web with one sync", posting, pid=program.pid)
+        for name, path, has_ids in (
+            ("one record", f"{sink}/records", False),
+            ("one record with an ID", f"{sink}/records", True),
+            ("one schedule", f"{sink}/schedules?at=1d", False),
+        ):
+            yield Row(Side(f"POST of {name} (node)", partial(post_each, s, node, path, has_ids)), empty, len(s.few))
 
 
 def http_rows(s: Scene) -> Iterator[Row]:
-    def post_each(path: str) -> int:
-        return sum(b"offset" in s.http(path, value, "application/json") for _key, value in s.few)
-
-    sink, parsing = f"/topics/{s.sink}", for_each("json.loads", json.loads, s.record_lines.read_bytes().splitlines())
+    parsing = for_each("json.loads", json.loads, s.record_lines.read_bytes().splitlines())
     yield Row(Side("POST of lines (node)", s.post_lines), parsing, s.count)
-    each_by_kafka = Side("Kafka's protocol (node)", partial(s.peer_produce, s.few, True))
-    yield Row(Side("POST of one record (node)", partial(post_each, f"{sink}/records")), each_by_kafka, len(s.few))
-    scheduling = Side("POST of one schedule (node)", partial(post_each, f"{sink}/schedules?at=1d"))
-    yield Row(scheduling, each_by_kafka, len(s.few))
+    yield from single_post_rows(s)
     read = s.get("GET of lines", f"/topics/{s.source}/records")
     yield Row(read, Side("confluent-kafka and json", partial(s.peer_consume, s.source, line_of)), s.count)
     by_fastavro = partial(s.peer_consume, s.avro_topic, lambda each: json.dumps(s.read_avro(each.value())))

@@ -32,6 +32,8 @@ class Side(NamedTuple):
     """Returns the number of records that it has handled."""
     prepare: Callable[[], object] = lambda: None
     """Runs before each round, and is not timed."""
+    pid: int | None = None
+    """The process that is timed, if that is neither the node nor this one."""
 
 
 class Row(NamedTuple):

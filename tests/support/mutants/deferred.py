@@ -38,9 +38,9 @@ DEFERRED = (
            AttachedReplicas._record_frames, "chain.journaled(progress.journaled_size)", "pass",
            _by_long("test_a_checkpoint_syncs_the_segments_of_deferred_batches")),
     Mutant("a disk with slow flushes is synced in place",
-           SyncModes.mode.fget, "self._slow_flushes.are_usual", "False",
+           SyncModes.mode, "self._slow_flushes.are_usual", "False",
            _by("test_the_reactor_does_not_wait_for_a_sync")),
     Mutant("the fast path waits for each sync of a disk that takes a millisecond",
-           SyncModes.mode.fget, "self._overlapped_flushes.are_usual", "False",
+           SyncModes.mode, "self._overlapped_flushes.are_usual", "False",
            _by("test_the_fast_path_writes_the_frames_of_a_disk_that_takes_a_millisecond")),
 )
