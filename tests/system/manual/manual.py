@@ -5,7 +5,8 @@ A block's language says what is done with it:
 - ``console``: each line after ``$ `` is a command.
   What stands below it must be what it prints, but for numbers, blanks and ``...``, which stands for anything.
 - ``sh``: pasted as a whole. `nebula dev` and `twistd -n nebula` each have a terminal of their own, and run on.
-- ``python``: a program, or a test for trial or pytest.
+- ``python``: a program, or a test for trial or pytest. A first line such as ``# shop.py`` names its file, so that later
+  blocks can import it. A ``text`` block that follows without a word between them must be exactly what it prints.
 - ``toml``: a configuration for a node, or a file for `nebula apply`.
 - ``text``: a picture; nothing to type.
   What is only indented is ``sh`` if it begins with one of our programs, else ``text``.
@@ -40,6 +41,8 @@ from tests.support import ROOT
 
 PLAYED = {"console", "sh", "python", "toml"}
 CODE = re.compile(r"^```(?P<kind>[^\n]*)\n(?P<text>.*?)^```$|(?<=\n\n)(?P<indented>(?: {4}[^\n]*\n)+)", re.M | re.S)
+OUTPUT = re.compile(r"\n\n```text\n(.*?)^```$", re.M | re.S)
+FILE_NAME = re.compile(r"# (\w+)\.py\n")
 OURS = re.compile(r"python3? |nebula |twistd |trial ")
 FOREIGN = re.compile(r"\A(npm|node|go|mvn|cargo|apt-get) |(^|[$|&;] )(docker|kubectl) ", re.M)
 """Tools that are not run. `docker` and `kubectl` count in any command, because they reach the developer's clusters."""
@@ -63,6 +66,13 @@ class Block(NamedTuple):
 
     kind: str
     text: str
+    output: str | None = None
+    """What the page shows as the output of a program."""
+
+    @property
+    def module(self) -> str | None:
+        """The name under which the page tells its reader to save a program."""
+        return named[1] if (named := FILE_NAME.match(self.text)) else None
 
 
 def blocks(text: str, kinds: Container[str] = PLAYED) -> list[Block]:
@@ -73,7 +83,9 @@ def blocks(text: str, kinds: Container[str] = PLAYED) -> list[Block]:
             body = textwrap.dedent(code["indented"])
             blocks.append(Block("sh" if OURS.match(body) else "text", body))
         else:
-            blocks.append(Block(code["kind"].strip(), code["text"]))
+            kind = code["kind"].strip()
+            shown = OUTPUT.match(text, code.end()) if kind == "python" else None
+            blocks.append(Block(kind, code["text"], shown[1] if shown else None))
     return [block for block in blocks if block.kind in kinds and not FOREIGN.search(block.text)]
 
 
@@ -176,10 +188,12 @@ class Terminal:
         elif block.kind == "sh":
             self._paste(block.text)
         elif block.kind == "python":
-            name = f"test_block_{self._played}"
+            name = block.module or f"test_block_{self._played}"
             (self.folder / f"{name}.py").write_text(self.moved(block.text))
             if "def test_" not in block.text:
-                return self.run([sys.executable, f"{name}.py"], with_errors=False)
+                printed = self.run([sys.executable, f"{name}.py"], with_errors=False)
+                assert block.output in (None, printed), f"{block.text}does not print\n{block.output}but\n{printed}"
+                return printed
             runner = ["twisted.trial", name] if "TestCase" in block.text else ["pytest", f"{name}.py"]
             self.run([sys.executable, "-m", *runner])
         elif block.kind == "toml" and block.text.startswith(("[topics.", "[users.")):

@@ -27,11 +27,12 @@ ELSEWHERE = {
     "recovery.md",
     "running-tests.md",
     "scaling.md",
+    "stream-processing.md",
     "tiered-storage.md",
     "troubleshooting.md",
     "upgrades.md",
 }
-"""Most are made from the code; the others need Kafka or special clusters, and have tests of their own."""
+"""Most are made from the code; the others need Kafka, Quix Streams or special clusters, and have tests of their own."""
 PROGRAMS = tuple(
     DOCS / name
     for name in (
@@ -46,8 +47,11 @@ PROGRAMS = tuple(
         "tests.md",
         "transactions.md",
         "twisted.md",
-        "views.md",
     )
+)
+EVENTS = tuple(
+    DOCS / f"{name}.md"
+    for name in ("event-tutorial", "webhooks", "views", "event-sourcing", "request-reply", "database-offsets")
 )
 
 
@@ -91,9 +95,13 @@ class BlocksTests(SynchronousTestCase):
         """If this failed, the first programs that somebody copies would not run as their pages say."""
         self.play(PROGRAMS, 15)
 
+    def test_events(self) -> None:
+        """If this failed, the tutorial's shop or its tests would fail, or a pattern would not do what its page says."""
+        self.play(EVENTS, 24)
+
     def test_the_other_pages(self) -> None:
         """If this failed, reference pages would show what does not work."""
-        others = sorted({*DOCS.glob("*.md")} - {*FIRST, *PROGRAMS})
+        others = sorted({*DOCS.glob("*.md")} - {*FIRST, *PROGRAMS, *EVENTS})
         self.play([path for path in others if path.name not in ELSEWHERE], 6)
 
     def test_expected_output(self) -> None:
@@ -102,6 +110,17 @@ class BlocksTests(SynchronousTestCase):
         self.assertEqual(missing(["TOPIC RECORDS", "alerts 7", "ready after 9 s: ..."], output), "")
         self.assertEqual(missing(["alerts 7", "TOPIC RECORDS"], output), "TOPIC RECORDS")
         self.assertEqual(missing(["alert 7"], output), "alert 7")
+
+    def test_programs_print_what_follows_them(self) -> None:
+        """If this failed, a page could show any output below a program."""
+        terminal = Terminal(Path(self.mktemp()))
+        module, right, wrong = blocks(
+            "```python\n# prices.py\nTEA = 450\n```\n\nA picture:\n\n```text\n-->\n```\n\n"
+            "```python\nimport prices; print(prices.TEA)\n```\n\n```text\n450\n```\n\n"
+            "```python\nimport prices; print(prices.TEA)\n```\n\n```text\n500\n```\n"
+        )
+        self.assertEqual([terminal.play(module), terminal.play(right)], ["", "450\n"])
+        self.assertIn("does not print", str(self.assertRaises(AssertionError, terminal.play, wrong)))
 
     def test_the_playable_blocks(self) -> None:
         """If this failed, a page could have commands that no test types."""

@@ -40,6 +40,7 @@ FOREIGN = re.compile(
     r"|airflow_local_settings"  # Airflow
     r"|field_serializer"  # pydantic
     r"|fresh_connections|on_commit|patch_all"  # the tutorial's Django application, and gevent
+    r"|record_payment|processing_guarantee"  # the tutorial's shop, and Quix Streams
     r"|socket\.(connection\.setup\.)?timeout\.ms|retry\.backoff\.ms"  # librdkafka and Java
     r"|test_rolling|NEBULA_KAFKA_TESTS|NEBULA_RECURRING_RULES"  # Nebula's own tests
     r"|--loads|--systems"  # benchmarks/traffic.py
