@@ -88,7 +88,7 @@ class TypeTests(SynchronousTestCase):
         shutil.copytree(ROOT / "examples" / "service", self.folder)
         (self.folder / "forms.py").write_text(FORMS)
         programs = {
-            f"{page.stem.replace('-', '_')}_{number}.py": block.text
+            (block.module or f"{page.stem.replace('-', '_')}_{number}") + ".py": block.text
             for page in (ROOT / "README.md", *(ROOT / "docs").glob("*.md"))
             for number, block in enumerate(blocks(page.read_text()))
             if block.kind == "python" and "nebula" in block.text
