@@ -20,12 +20,13 @@ def appendix(name: str) -> str:
 
 def files() -> Iterator[tuple[Path, str]]:
     """Yield the path and the text of each generated file."""
-    from generators import commands_page, message_types, metrics_page, problems_table, retries_table
+    from generators import commands_page, message_types, methods_page, metrics_page, problems_table, retries_table
 
     for name, text in message_types.modules().items():
         yield ROOT / "nebula" / "wire" / "bodies" / f"{name}.py", text
     docs = ROOT / "docs"
     yield docs / "command.md", commands_page.with_commands((docs / "command.md").read_text(encoding="utf-8"))
     yield docs / "job-reference.md", retries_table.with_table((docs / "job-reference.md").read_text(encoding="utf-8"))
+    yield docs / "methods.md", methods_page.page()
     yield docs / "metrics.md", metrics_page.page()
     yield docs / "monitoring.md", problems_table.with_table((docs / "monitoring.md").read_text(encoding="utf-8"))

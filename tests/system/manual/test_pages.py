@@ -79,7 +79,7 @@ class GitHostTests(SynchronousTestCase):
         self.assertEqual(sorted(listed), [name for name in dir(NebulaClient) if not name.startswith("_")])
 
     def test_generated_pages(self) -> None:
-        """If this failed, the types of messages, or the pages of commands or metrics, would be outdated."""
+        """If this failed, the types of messages, or the pages of commands, methods or metrics, would be outdated."""
         outdated = [
             path.name for path, text in files() if not path.exists() or path.read_text(encoding="utf-8") != text
         ]
