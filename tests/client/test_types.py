@@ -91,7 +91,7 @@ class TypeTests(SynchronousTestCase):
             (block.module or f"{page.stem.replace('-', '_')}_{number}") + ".py": block.text
             for page in (ROOT / "README.md", *(ROOT / "docs").glob("*.md"))
             for number, block in enumerate(blocks(page.read_text()))
-            if block.kind == "python" and "nebula" in block.text
+            if block.kind == "python" and (block.module or "nebula" in block.text)
         }
         self.assertGreater(len(programs), 12)
         for name, text in programs.items():
