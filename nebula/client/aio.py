@@ -27,6 +27,7 @@ from nebula.client.core.producing.outputs import SCOPE, NotifyingOutput, registe
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.options import cluster, tls_context
 from nebula.client.session import ClientSession
+from nebula.client.started_tasks import is_left_by_loop
 from nebula.client.views.view import BaseView
 from nebula.errors.client import ClientError
 
@@ -308,7 +309,11 @@ def _awaited_as_output(method: Callable[..., Any]) -> Callable[..., Any]:
 
     @wraps(method)
     async def call(self: Client, /, *args: Any, **kwargs: Any) -> Any:
-        output = TaskOutput() if waits and (scope := SCOPE.get(None)) is not None and scope.collectors else None
+        output = None
+        if (scope := SCOPE.get(None)) is not None and scope.collectors:
+            output = TaskOutput() if waits else None
+            if scope.has_ended or is_left_by_loop():
+                self._host.warn_of_late_publish()
         try:
             return await begin(self, *args, **kwargs)
         except ClientError as error:

@@ -106,9 +106,17 @@ class BaseRecords:
             if records or not (consumer.is_interrupted or consumer.is_hook_due):
                 return records
 
-    async def _let_tasks_begin(self) -> None:
+    async def _let_tasks_begin(self, commits: bool = False) -> None:
         if self._tasks is not None and self._tasks.check():
-            await self._host.let_tasks_begin()
+            await self._yield_to_tasks(self._tasks, commits)
+
+    async def _yield_to_tasks(self, tasks: StartedTasks, commits: bool = False) -> None:
+        """Let the tasks of the program's records begin. Their later publishes cannot hold back the commit."""
+        await self._host.let_tasks_begin()
+        if isinstance(consumer := self._consumer, GroupConsumer) and (commits or consumer._auto_commit):
+            positions = list(consumer.positions.values())
+            if any(each.has_unfinished_record or each.has_unprocessed for each in positions):
+                tasks.leave_behind()
 
     async def _confirm_outputs(self, consumer: GroupConsumer, waits: bool, is_new_loop: bool = False) -> None:
         """Let the records whose outputs are stored count as finished, and repeat those whose outputs have failed.
@@ -240,7 +248,7 @@ class BaseRecords:
         if not isinstance(consumer, GroupConsumer):
             raise CommitFailed("this consumer is not in a group")
         with self._settling("commit"):
-            await self._let_tasks_begin()
+            await self._let_tasks_begin(commits=True)
             consumer.hold_outputs()
             await self._confirm_outputs(consumer, waits=True)
             await self._host.run(lambda deadline: consumer.commit(deadline, as_converted(offsets)), timeout)
@@ -362,7 +370,7 @@ class AwaitedRecords(BaseRecords, ClosedByAsyncWith):
 
     async def __anext__(self) -> Message:
         if self._tasks is not None and self._tasks.check():  # `_let_tasks_begin`, without its coroutine
-            await self._host.let_tasks_begin()
+            await self._yield_to_tasks(self._tasks)
         while (record := next(self._records, None)) is None:
             if not await self._more():
                 raise StopAsyncIteration

@@ -29,6 +29,8 @@ LOSS_REPORT_DELAY_S = 1.0
 """How long lost records are collected for one line of the log."""
 READ_GRACE_S = 0.01
 """Seconds that the program's callbacks get to read a failure, before an attempt or a loop fails with it."""
+FURTHER_OUTPUTS_S = 10.0
+"""How long an attempt goes on taking outputs from its tasks after its handler has returned. A task may never end."""
 
 
 def printable_traceback(text: str, error: BaseException | None) -> str:
@@ -87,6 +89,7 @@ class ClientHost(ABC):
     """Whether a handler can see the task that runs it, and so cancel it or leave state in it."""
     holds_back = True
     """Whether a caller that publishes faster than the cluster stores can be made to wait."""
+    _has_warned_of_late_publish = False
 
     @property
     @abstractmethod
@@ -221,16 +224,32 @@ class ClientHost(ABC):
             await self.sleep(READ_GRACE_S)
 
     async def confirm(self, collected: CollectedOutputs) -> None:
-        """Wait for the outputs of an attempt. :raises ClientError: one has failed, and nobody has read that."""
-        outputs = collected.take()
-        try:
-            await self.wait_for_outputs(outputs)
-            if failures := unread_failures(outputs):
-                raise error_of(failures)
-        except BaseException:
-            for each in outputs:  # the attempt fails, so they do not matter
-                each.mark_read()
-            raise
+        """Wait for the outputs of an attempt, and for those that its tasks publish meanwhile.
+
+        :raises ClientError: one has failed, and nobody has read that.
+        """
+        deadline = self.now() + FURTHER_OUTPUTS_S
+        while outputs := collected.take():
+            try:
+                await self.wait_for_outputs(outputs)
+                if failures := unread_failures(outputs):
+                    raise error_of(failures)
+            except BaseException:
+                for each in outputs:  # the attempt fails, so they do not matter
+                    each.mark_read()
+                raise
+            if collected and self.now() >= deadline:
+                collected.clear()  # `flush` and `close` raise their failures
+                self.warn_of_late_publish()
+
+    def warn_of_late_publish(self) -> None:
+        """Log, once for each client, that a publish does not hold back the record for which its task was started."""
+        if not self._has_warned_of_late_publish:
+            self._has_warned_of_late_publish = True
+            self.core.cluster.environment.warn(
+                "a task publishes after the record or job for which it was started has been finished, so a failure "
+                "or a crash loses that output. Await the task before the handler returns or the loop goes on"
+            )
 
     def room(self, timeout: float | None) -> Awaitable[None]:
         """Wait until the buffer has space, after all records that were handed to the core before."""

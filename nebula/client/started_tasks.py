@@ -7,7 +7,7 @@ creator's context variables. So the creator puts an object into one, replaces it
 
 from collections.abc import Callable
 from contextvars import ContextVar
-from weakref import ref
+from weakref import WeakSet, ref
 
 
 class ContextMark:
@@ -18,21 +18,34 @@ class ContextMark:
 
 LOOP_MARK = ContextVar[ContextMark]("nebula_loop_mark")
 ATTEMPT_MARK = ContextVar[ContextMark]("nebula_attempt_mark")
+_finished_marks = WeakSet[ContextMark]()
+"""The marks of finished records whose tasks still exist."""
+
+
+def is_left_by_loop() -> bool:
+    """Whether the current task was started for a record that its loop has finished."""
+    return bool(_finished_marks) and LOOP_MARK.get(None) in _finished_marks
 
 
 class StartedTasks:
     """Watches the caller's context, from its creation on."""
 
-    __slots__ = ("_mark", "_variable")
+    __slots__ = ("_former", "_mark", "_variable")
 
     def __init__(self, variable: ContextVar[ContextMark]) -> None:
         self._variable = variable
         variable.set(mark := ContextMark())
         self._mark: Callable[[], ContextMark | None] = ref(mark)
+        self._former = self._mark
 
     def check(self) -> bool:
         """Whether a task may have been started since the last check."""
         former, mark = self._mark, ContextMark()
-        self._mark = ref(mark)
+        self._former, self._mark = former, ref(mark)
         # An inner loop or block may have replaced the mark. Until the token is dropped, it keeps the old value alive.
         return self._variable.set(mark).old_value is not former() or former() is not None
+
+    def leave_behind(self) -> None:
+        """Note that the record of the tasks that the last `check` has found is finished."""
+        if (mark := self._former()) is not None:
+            _finished_marks.add(mark)

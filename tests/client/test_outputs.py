@@ -9,7 +9,7 @@ from itertools import islice, product
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase, TestCase
 
-from nebula.client import NebulaClient, aio, deferred
+from nebula.client import NebulaClient, aio, deferred, host
 from nebula.client.core.producing import outputs
 from nebula.client.core.producing.outputs import CollectedOutputs, LostOutputs, NotifyingOutput
 from nebula.errors import RecordTooLarge
@@ -305,6 +305,11 @@ class BlockingTests(Programs, TestCase):
 
 
 @in_tier("gate")
+async def first_three(records):
+    for _ in range(3):
+        yield await anext(records)
+
+
 class AsyncioTests(Programs, TestCase):
     make = aio.Client
 
@@ -363,6 +368,87 @@ class AsyncioTests(Programs, TestCase):
                 async with client.dead_letters(record, tries=1):
                     self.copy_in_task(client, record)
         self.assertEqual((self.texts("out"), self.texts("in-dead")), (["a", "c"], ["b"]))
+
+    async def run_with_task(self, client, work):
+        """Run a worker whose handler starts a task for the first record, and returns."""
+        ended, tasks = threading.Event(), []
+
+        async def handle(job):
+            if job.text() == "a":
+                tasks.append(asyncio.create_task(work()))
+            if job.text() == "c":
+                ended.set()
+
+        await client.run(handle, "in", group="g", tries=1, stop=ended)
+        return tasks[0]
+
+    @program
+    async def test_an_attempt_waits_for_consecutive_publishes_of_its_task(self):
+        """If this failed, the loss of a task's second record would be reported nowhere."""
+
+        async def publish_two():
+            for value in "first", TOO_LARGE:
+                await client.publish("out", None, value)
+
+        async with self.client() as client:
+            self.assertIsInstance((await self.run_with_task(client, publish_two)).exception(), RecordTooLarge)
+        self.assertEqual((self.texts("out"), self.texts("in-dead")), (["first"], ["a"]))
+
+    @program
+    async def test_a_task_that_never_stops_publishing(self):
+        """If this failed, such a task would block its worker, or its record would be finished without a warning."""
+        self.patch(host, "FURTHER_OUTPUTS_S", 0)
+
+        async def publish_always():
+            while True:
+                await client.publish("out", None, "more")
+
+        async with self.client() as client:
+            with self.assertLogs("nebula.client") as logs:
+                (await self.run_with_task(client, publish_always)).cancel()
+        self.assertEqual(sum("Await the task" in line for line in logs.output), 1)
+
+    @program
+    async def test_a_late_publish_of_a_task_is_reported(self):
+        """If this failed, nothing would say that an input is finished before its output is even published."""
+        may_publish = asyncio.Event()
+
+        async def publish_late():
+            await may_publish.wait()
+            await client.publish("out", None, "late")
+
+        async def start_in_loop():
+            records = await self.consume(client, commit_on_close=True)
+            return asyncio.gather(*[asyncio.create_task(publish_late()) async for _record in first_three(records)])
+
+        for start in start_in_loop, lambda: self.run_with_task(client, publish_late):
+            async with self.client() as client:
+                may_publish.clear()
+                task = await start()
+                with self.assertLogs("nebula.client") as logs:
+                    may_publish.set()
+                    await task
+            self.assertEqual(["Await the task" in line for line in logs.output], [True])
+
+    @program
+    async def test_a_task_that_is_in_time_is_not_reported(self):
+        """If this failed, correct programs would get the warning about a late publish."""
+
+        async def publish_after(event):
+            await event.wait()
+            await client.publish("out", None, "in time")
+
+        async with self.client() as client:
+            with self.assertNoLogs("nebula.client", "WARNING"):
+                records, read = await self.consume(client, commit_on_close=True), asyncio.Event()
+                tasks = [asyncio.create_task(publish_after(read))]  # it belongs to no record
+                async for _record in first_three(records):
+                    await asyncio.gather(client.publish("out", None, "awaited"))
+                records = await self.consume(client, "consumer", auto_commit=False)
+                tasks += [asyncio.create_task(publish_after(read)) async for _record in first_three(records)]
+                read.set()
+                await asyncio.gather(*tasks)
+                await client.publish("out", None, "after the loops")
 
     @program
     async def test_the_error_of_a_task_can_be_handled(self):

@@ -133,10 +133,12 @@ class CollectedOutputs(deque[Output]):
 class OutputScope:
     """A thread or task, or an attempt or some loops within it."""
 
-    __slots__ = ("collectors", "publisher")
+    __slots__ = ("collectors", "has_ended", "publisher")
 
     def __init__(self, *collectors: CollectedOutputs, within: OutputScope | None = None) -> None:
         self.collectors = collectors
+        self.has_ended = False
+        """Whether this is an attempt that is over. Only the tasks that it has left behind are still in its scope."""
         self.publisher: object = object() if within is None else within.publisher
         """Identifies the thread or task."""
 
@@ -169,9 +171,11 @@ class AttemptScope:
 
     def __init__(self) -> None:
         self.outputs = CollectedOutputs()
-        self._token = SCOPE.set(OutputScope(self.outputs, within=SCOPE.get(None)))
+        self._scope = OutputScope(self.outputs, within=SCOPE.get(None))
+        self._token = SCOPE.set(self._scope)
 
     def end(self) -> None:
+        self._scope.has_ended = True
         self.outputs.dismiss()
         with suppress(ValueError):  # the garbage collector closes an abandoned coroutine in another context
             SCOPE.reset(self._token)
