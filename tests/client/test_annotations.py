@@ -139,6 +139,20 @@ class EvaluatedTests(SynchronousTestCase):
             source = f"@dataclass\nclass Batch[{parameter}]:\n    lines: list[T]"
             self.reads(source, "Batch", "Batch([Line(Decimal('1.10'))])")
 
+    def test_a_type_parameter_without_an_argument(self):
+        """If this failed, the `Created` in a bare `Envelope` would come back as a dict."""
+        for source, hint in (
+            ("", "Envelope"),
+            ("", "list[Envelope]"),
+            ("@dataclass\nclass Sealed(Envelope): ...", "Sealed"),
+            ("type Many[T] = list[T]", "Many"),
+            ("T = TypeVar('T')\n@dataclass\nclass Holder:\n    value: T", "Holder"),
+            ("class Page[T](pydantic.BaseModel):\n    items: list[T]", "Page"),
+        ):
+            self.refuses(source, hint, "type parameter .* argument: name the type")
+        self.reads("", "Envelope[Any]", "Envelope({'user': 7})")
+        self.reads("@dataclass\nclass Id[T]:\n    number: int\n    tags: list", "Id", "Id(7, ['a'])")
+
     def test_generic_bases(self):
         """If this failed, an inherited field would be a string."""
         base = (
@@ -182,8 +196,8 @@ class EvaluatedTests(SynchronousTestCase):
 
     def test_unsupported_types(self):
         """If this failed, a field of an unknown type would be a dict, or each record would become a dead letter."""
-        source = "class Point: ...\nT = TypeVar('T')\n@dataclass\nclass Holder:\n    value: "
-        for hint in "Self", "deque[int]", "defaultdict[str, int]", "Point", "T", "type[int]", "pydantic.BaseModel":
+        source = "class Point: ...\n@dataclass\nclass Holder:\n    value: "
+        for hint in "Self", "deque[int]", "defaultdict[str, int]", "Point", "type[int]", "pydantic.BaseModel":
             self.refuses(source + hint, "Holder", "Holder.value has the type .*does not map: use a pydantic model")
         for source, reason in (
             ("class Holder:\n    secret: InitVar[str]", "constructor needs secret"),

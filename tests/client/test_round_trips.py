@@ -232,7 +232,7 @@ class AnnotationTests(SynchronousTestCase):
         for cls in Envelope, Parcel:
             self.check(cls[Event], cls(Event(1)))
             self.check(cls[cls[date]], cls(cls(day)))
-            self.check(cls, cls({"a": 1}))
+            self.check(cls[Any], cls({"a": 1}))
         self.check(Batch[date], Batch([day], day))
         self.check(Days, Days([day], None))
 

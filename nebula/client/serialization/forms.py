@@ -22,13 +22,21 @@ from typing import (
     NotRequired,
     ReadOnly,
     Required,
+    TypeVar,
     Union,
     get_args,
     get_origin,
 )
 
 from nebula.client.serialization.compiled_reads import named_parameters
-from nebula.client.serialization.hints import Scope, SelfReference, declarations, is_typed_dict
+from nebula.client.serialization.hints import (
+    Scope,
+    SelfReference,
+    declarations,
+    implied_type,
+    is_typed_dict,
+    variables_in,
+)
 from nebula.client.serialization.models import json_bytes
 from nebula.client.serialization.pydantic_models import CACHED_CLASSES, is_pydantic_dataclass, reader_of
 from nebula.client.serialization.text_forms import parser_of
@@ -45,6 +53,7 @@ MAPPINGS: dict[Any, type] = {
     dict: dict, abc.Mapping: dict, abc.MutableMapping: dict, OrderedDict: OrderedDict, Counter: Counter,
 }  # fmt: skip
 QUALIFIERS = Annotated, Final, ReadOnly, Required, NotRequired
+ARGUMENT_ADVICE = "name the type in brackets after its class, or Any for plain JSON values"
 
 
 class Kind(Enum):
@@ -230,6 +239,8 @@ class FormResolver:
             return ANY
         if any(origin is each for each in QUALIFIERS) and get_args(hint):
             return self.form(get_args(hint)[0], path)
+        if isinstance(hint, TypeVar):
+            raise unsupported(hint, path, f"a type parameter without an argument: {ARGUMENT_ADVICE}")
         if (kind := _kind_of(hint)) is None:
             raise unsupported(hint, path, "which the client does not map: use a pydantic model or TypeAdapter")
         known = self._known.setdefault(origin, [])
@@ -262,6 +273,9 @@ class FormResolver:
             case Kind.PYDANTIC:
                 if isinstance(origin, type) and hasattr(origin, "model_rebuild"):
                     origin.model_rebuild()  # it raises NameError for an undefined name
+                if unknown := [each for each in variables_in(form.hint, []) if implied_type(each) is each]:
+                    reason = f"whose type parameter {unknown[0].__name__} has no argument: {ARGUMENT_ADVICE}"
+                    raise unsupported(form.hint, form.path, reason)
                 reader_of(form.hint)
         form.parts += [self.form(each, form.path) for each in parts]
 

@@ -1,4 +1,4 @@
-"""Evaluates annotations, so that no quoted name and no type parameter is left in them.
+"""Evaluates annotations, so that no quoted name is left in them, and no type parameter whose type is known.
 
 `typing.get_type_hints` is not enough. It leaves type parameters in place, and since Python 3.14 it takes a property or
 a field's default for the type of the same name, as in `date: date | None = None`.
@@ -35,7 +35,9 @@ class Scope:
         for at, parameter in enumerate(getattr(owner, "__parameters__", ())):
             if not isinstance(parameter, TypeVar):
                 raise TypeError(f"the type parameter {parameter} does not stand for one type")
-            self._variables[parameter] = self.evaluated(arguments[at] if at < len(arguments) else _implied(parameter))
+            self._variables[parameter] = self.evaluated(
+                arguments[at] if at < len(arguments) else implied_type(parameter)
+            )
 
     def evaluated(self, hint: Any) -> Any:
         """:raises Exception: whatever the evaluation of a quoted name raises, mostly NameError."""
@@ -45,7 +47,7 @@ class Scope:
             return self._variables.get(hint, hint)
         if self._variables and hasattr(hint, "model_fields") and isinstance(hint, type):
             # pydantic makes a class of `Page[T]`, and has no public way to give it its argument later.
-            if any(self._variables.get(each, Any) is not Any for each in _variables_in(hint, [])):
+            if any(self._variables.get(each, Any) is not Any for each in variables_in(hint, [])):
                 raise TypeError(f"the model {hint.__name__} has a type parameter of {self.owner.__name__}")
         origin, arguments = get_origin(hint), get_args(hint)
         if not arguments or origin is Literal or getattr(hint, "__unpacked__", False):
@@ -70,21 +72,21 @@ class Scope:
         return reference.hint
 
 
-def _variables_in(hint: Any, seen: list[Any]) -> Iterator[TypeVar]:
+def variables_in(hint: Any, seen: list[Any]) -> Iterator[TypeVar]:
     """The type parameters in a hint, and in the fields of the models within it."""
     if isinstance(hint, TypeVar):
         yield hint
     elif hint not in seen:
         seen.append(hint)
         for part in get_args(hint) or [each.annotation for each in getattr(hint, "model_fields", {}).values()]:
-            yield from _variables_in(part, seen)
+            yield from variables_in(part, seen)
 
 
-def _implied(parameter: Any) -> Any:
-    """The type of a parameter without an argument. Without any limits it is `Any`, as for a bare `list`."""
+def implied_type(parameter: Any) -> Any:
+    """The type of a parameter without an argument. Without any limits it stays the parameter, which has no form."""
     if parameter.has_default():
         return parameter.__default__
-    return Union[parameter.__constraints__] if parameter.__constraints__ else parameter.__bound__ or Any  # noqa: UP007
+    return Union[parameter.__constraints__] if parameter.__constraints__ else parameter.__bound__ or parameter  # noqa: UP007
 
 
 def is_typed_dict(cls: Any) -> bool:
