@@ -320,7 +320,8 @@ class TieredBackupTests(TierCase):
         self.publish(1)
         local = [row for place, row in records(self.client, "clicks").items() if place not in cold]
         directory = self.mktemp()
-        shutil.copytree(self.old.cluster.node.settings.data_dir, directory, ignore=shutil.ignore_patterns("*.sock"))
+        ignored = shutil.ignore_patterns("*.sock", "*.tmp")  # the running node renames the latter
+        shutil.copytree(self.old.cluster.node.settings.data_dir, directory, ignore=ignored)
         ran = nebula("log", "rescue", directory, "-t", "clicks", "--to", "rescued", "--yes", "-b", self.old.bootstrap)
         self.assertEqual(ran.code, 1, ran.err)
         self.assertIn("are only in tiered storage", ran.err)

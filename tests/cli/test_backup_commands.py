@@ -293,7 +293,8 @@ class RescueTests(NodeCase):
         """If this failed, a dry run would publish, or a user would discard a disk whose records were not rescued."""
         self.client.create_topic("other", 1)
         self.client.publish_many("other", [(None, "a"), (None, "b")])
-        rescue = "log rescue " + shutil.copytree(self.folder / "node" / "data_n1", str(self.place))
+        vanishing = shutil.ignore_patterns("*.tmp")  # the running node renames them
+        rescue = "log rescue " + shutil.copytree(self.folder / "node" / "data_n1", str(self.place), ignore=vanishing)
         self.expect(2, f"{rescue} --to copy --yes", "several topics")
         self.expect(2, f"{rescue} -t orders -t absent --yes", "no partition of absent")
         self.expect(0, f"{rescue} -t orders --to copy", "nothing was changed")

@@ -97,8 +97,9 @@ class Rescues(CopyMachine):
                 old.client.publish_many(LOG, [("same", "same", (), int(time.time() * 1000))] * 6)
             else:
                 world.write(LOG)
-            # On the node's event loop, so that the copy is what a crash would leave.
-            old.broker._call(lambda: shutil.copytree(old.folder, world.folder / "saved"))
+            # On the node's event loop, so that the copy is what a crash would leave. Its threads still rename files.
+            vanishing = shutil.ignore_patterns("*.tmp")
+            old.broker._call(lambda: shutil.copytree(old.folder, world.folder / "saved", ignore=vanishing))
         self.source = old.contents()
         world.register()  # the survivor lags, so the directory lacks this schema
         self.directory = str(next((world.folder / "saved").rglob("identity.json")).parent)
