@@ -5,7 +5,7 @@
 
 import time
 from collections.abc import Collection, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 
 from nebula.backup.catalog import BackupFailed
@@ -15,7 +15,8 @@ from nebula.backup.schedule_cut import consistent_offsets
 from nebula.backup.transaction_cut import MAX_CUTS, Cut, NoCut, await_cut, cut_at
 from nebula.backup.transaction_history import TransactionHistory
 from nebula.cluster.groups.records import TOPIC as OFFSETS_TOPIC
-from nebula.errors.client import ClientError
+from nebula.errors.client import ClientError, NoSuchTopic
+from nebula.errors.words import join_names
 from nebula.model import DecodeError, Offset, TopicPartition
 from nebula.records.schedules import target_of
 
@@ -58,6 +59,39 @@ class EndOffsets:
                     self._note_divided(failed)
                     break
         return offsets
+
+    def added_partitions(
+        self, names: Collection[str], partitions: Mapping[str, list[TopicPartition]]
+    ) -> list[TopicPartition]:
+        """The partitions of these topics that have records, and that `choose` has not been given.
+
+        Call this after `choose`. A partition that is still empty then has no output of the cut or of the positions.
+        """
+
+        def added_to(name: str) -> list[TopicPartition]:
+            with suppress(NoSuchTopic):
+                numbers = range(len(partitions.get(name, ())), self._cluster.partition_count(name))
+                added = [TopicPartition(name, number) for number in numbers]
+                return [tp for tp in added if self._cluster.high_watermarks([tp])[tp]]
+            return []
+
+        with self._checking_transactions():
+            return [tp for row in send_concurrently(added_to, sorted(names)) for tp in row]
+        return []
+
+    def note_added(self, added: list[TopicPartition]) -> None:
+        """Report the partitions that the backup lacks. One with transactions may have parts of those in the cut."""
+        what = f"{join_names(list(map(str, added)))} (partitions kept being created during the backup"
+        with self._checking_transactions():
+            starts = {tp: (first, first) for tp, (first, _end) in self._cluster.offsets(added).items()}
+            history = TransactionHistory(self._cluster, starts)
+            history.observe_first()
+            divides = any(part.tp in starts and part.producer.is_application for part in history.parts)
+            if divides and not self._partial_transactions:
+                advice = "they may have parts of its transactions; accept that with --partial-transactions"
+                self._incomplete.append(["", f"{what}, and {advice})"])
+            else:
+                self._state.notes.append(f"not copied: {what}; a group that wrote to them may skip their input)")
 
     def _read_positions(self, offsets: PartitionSpans, selection: Collection[str] | None) -> TransactionHistory | None:
         """Read the positions, and raise `offsets` to include a cut. Return its history, or None after a failure."""

@@ -66,6 +66,8 @@ MAX_SKIPPED_DOWNLOADS = 3
 Each costs a timeout."""
 MAX_ROUNDS = 10
 """The rounds in which an overtaken partition is read up to its end."""
+MAX_LISTINGS = 3
+"""How often a backup lists the topics and chooses its ends, if partitions are created meanwhile."""
 TIERED = "remote.storage.enable"
 
 
@@ -148,19 +150,23 @@ class BackupWriter:
         self._selection = topics
         state = CatalogState(self._cluster, self.catalog, self._previous, self.notes)
         self.catalog = state.read(topics)
-        names = [name for name in self._client.topics(internal=True) if name not in INTERNAL]
-        if topics is not None:
-            selected = [*topics, *(name for name in names if target_of(name) in topics)]
-            self._retry_topics = sorted({*retries_to_back_up(self._cluster, topics, names)}.difference(selected))
-            names = list(dict.fromkeys([*selected, *self._retry_topics]))
-        describe = partial(
-            _describe_topic, self._cluster, defaults=self.catalog.defaults, incomplete=self.catalog.incomplete
-        )
-        described = {
-            name: description
-            for name, description in zip(names, send_concurrently(describe, names), strict=True)
-            if description
-        }
+        note_count, incomplete = len(self.notes), len(self.catalog.incomplete)
+        for _ in range(MAX_LISTINGS):
+            del self.notes[note_count:], self.catalog.incomplete[incomplete:]
+            names, self._retry_topics = self._list_topics()
+            described = self._describe_topics(names)
+            partitions = {
+                name: [TopicPartition(name, number) for number in range(len(topic.partitions))]
+                for name, (topic, _configs) in described.items()
+            }
+            tiered = self._list_tier(described)
+            ends = EndOffsets(self._cluster, state, self._partial_transactions)
+            offsets = ends.choose(partitions, self._schedule_topics, topics and [*topics, *self._retry_topics])
+            skipped = set(names).difference(described)
+            if not (added := ends.added_partitions(set(self._list_topics()[0]) - skipped, partitions)):
+                break
+        else:
+            ends.note_added(added)
         if any(
             topic.id == _topic_id(name) and topic.id in self._folders for name, (topic, _configs) in described.items()
         ):
@@ -169,17 +175,6 @@ class BackupWriter:
                 "no topic IDs."
                 " If one was, use a new location"
             )
-        partitions = {
-            name: [TopicPartition(name, number) for number in range(len(topic.partitions))]
-            for name, (topic, _configs) in described.items()
-        }
-        self._compacted |= {
-            name for name, row in described.items() if "compact" in (row[1]["cleanup.policy"].value or "")
-        }
-        tiered = self._list_tier(described)
-        self._schedule_topics = {name for name, (topic, _configs) in described.items() if topic.schedule_target(name)}
-        ends = EndOffsets(self._cluster, state, self._partial_transactions)
-        offsets = ends.choose(partitions, self._schedule_topics, topics and [*topics, *self._retry_topics])
         self._left_out, self._ends_read_at = ends.left_out, ends.read_at
         self.notes += check_retries(self._cluster, self.catalog, described, is_whole=topics is None)
         self.notes += dict.fromkeys(doubt for row in ends.warnings.values() for doubt in row)
@@ -201,6 +196,27 @@ class BackupWriter:
             read = (tp for tp in partitions[name] if tp not in self._unread)
             self.offsets_to_copy += sum(end - first for tp in read for first, end in self._uncopied(topic, tp))
         self._outdated.clear()  # these topics have new folders now
+
+    def _list_topics(self) -> tuple[list[str], list[str]]:
+        """The topics to back up, and the retry topics among them that only the selected ones' queues need."""
+        names = [name for name in self._client.topics(internal=True) if name not in INTERNAL]
+        if (topics := self._selection) is None:
+            return names, []
+        selected = [*topics, *(name for name in names if target_of(name) in topics)]
+        retry_topics = sorted({*retries_to_back_up(self._cluster, topics, names)}.difference(selected))
+        return list(dict.fromkeys([*selected, *retry_topics])), retry_topics
+
+    def _describe_topics(self, names: list[str]) -> dict[str, tuple[CatalogTopic, dict[str, Config]]]:
+        """Describe the topics that can be copied, and note which are compacted or hold schedules."""
+        describe = partial(
+            _describe_topic, self._cluster, defaults=self.catalog.defaults, incomplete=self.catalog.incomplete
+        )
+        described = {name: row for name, row in zip(names, send_concurrently(describe, names), strict=True) if row}
+        self._compacted |= {
+            name for name, row in described.items() if "compact" in (row[1]["cleanup.policy"].value or "")
+        }
+        self._schedule_topics = {name for name, (topic, _configs) in described.items() if topic.schedule_target(name)}
+        return described
 
     def _list_tier(self, topics: Mapping[str, tuple[CatalogTopic, Mapping[str, Config]]]) -> list[str]:
         """List the new objects at the backup's URL, and return the topics that have this URL as their tier.

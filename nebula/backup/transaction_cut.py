@@ -57,7 +57,8 @@ are written before the producer's next transaction is decided.
 - If the coordinator does not list a producer, `MARKERS_S` without a marker count as a boundary, with a warning.
 - A producer of the older protocol has no boundary if it commits faster than three requests take. The search for a
   cut ends after `OPEN_S`, and the backup is then incomplete.
-- The cut covers the partitions that existed when the backup listed the topics.
+- The cut covers the partitions that the backup has listed. It lists them again afterwards, and starts over if a new one
+  has records. After `MAX_LISTINGS`, it reports such partitions instead.
 """
 
 from collections.abc import Iterable

@@ -124,6 +124,35 @@ class TransactionTests(MemoryCase):
         self.back_up()
         self.assertEqual((self.restored(), self.new.text(*T1)), ("abcdx.", "y."))
 
+    def commit_to_new_partition(self, grows=False, producer=1):
+        """Commit a transaction in "t" and in a partition that it creates."""
+        if grows:
+            self.old.add_partitions("t", len(self.old.topic("t").logs) + 1)
+        new = self.old.topic("t").logs[-1] if grows else self.old.create_topic(f"new{len(self.old.known)}")
+        for log in self.log, new:
+            log.write("x", producer)
+            if producer:
+                log.finish(producer)
+
+    def test_partitions_that_are_created_meanwhile(self):
+        """If this failed, a complete backup would lack the part of a transaction in a new topic or partition."""
+        for grows, tp in (False, ("new1", 0)), (True, T1):
+            before(self.old, "all_groups", partial(self.commit_to_new_partition, grows), times=1)
+            self.back_up()
+            self.assertEqual((self.restored()[-2:], self.new.text(*tp)), ("x.", "x."))
+
+    def test_partitions_that_keep_being_created(self):
+        """If this failed, a backup would never end, would fail for unrelated topics, or would divide a transaction."""
+        for create, expected in (
+            (lambda: self.old.create_topic(f"empty{len(self.old.known)}"), {}),
+            (partial(self.commit_to_new_partition, producer=0), {"notes": ["not copied: new4-0 "]}),
+            (self.commit_to_new_partition, {"incomplete": ["new7-0 .*parts of its transactions"]}),
+            (self.commit_to_new_partition, {"notes": ["not copied: new10-0 "], "partial_transactions": True}),
+        ):
+            before(self.old, "all_groups", create)
+            self.back_up(**expected)
+            del self.old.all_groups
+
     def test_no_boundary(self):
         """If this failed, a backup would search for ever, or would be complete without a cut."""
         self.patch(transaction_cut, "OPEN_S", 1)

@@ -1,5 +1,6 @@
 """A queue's waiting retries go with its positions, or the backup says that they do not."""
 
+from nebula.backup import making
 from nebula.backup.catalog import BackupFailed
 from nebula.backup.cluster_access import ShareProgress
 from nebula.backup.restore_points import prune
@@ -49,7 +50,12 @@ class BackupTests(RetryCase):
         for topics in (["t"], None):
             self.setUp()
             before(self.old, "all_groups", self.begin_retries, times=1)
-            self.back_up(topics, incomplete=["waiting retries of group q"])
+            self.assertIn(RETRIES.topic, self.back_up(topics).catalog.topics)
+        self.patch(making, "MAX_LISTINGS", 1)
+        for topics in (["t"], None):
+            self.setUp()
+            before(self.old, "all_groups", self.begin_retries, times=1)
+            self.back_up(topics, incomplete=["waiting retries of group q"], notes=["not copied"])
 
     def test_unknown_retries(self):
         """If this failed, a backup that could not look for retries would seem complete."""
