@@ -178,8 +178,13 @@ def _protect_foreign_schema_ids(client: NebulaClient, mirror: MirrorStatus, feed
     if not mirror["partitions"] or any(row["topic"] == SCHEMAS_TOPIC for row in mirror["partitions"]):
         return
     with _warning_of_reused_ids(feedback):
-        if SCHEMAS_TOPIC in client.topics() or not re.fullmatch(mirror["topics"], SCHEMAS_TOPIC):
+        if (has_registry := SCHEMAS_TOPIC in client.topics()) or not re.fullmatch(mirror["topics"], SCHEMAS_TOPIC):
             reserve_in_open_registry(ClusterAccess(client))
+            if not has_registry:
+                feedback.note(
+                    f"note: created {SCHEMAS_TOPIC}, so that no new schema gets an ID that a copied record names. "
+                    "Delete that topic before you mirror or restore the source's registry"
+                )
             if any(read_registry(client).everything()):
                 feedback.note(
                     "not verified: that the schema IDs in the copied records mean the same here, because this mirror "

@@ -308,7 +308,9 @@ class DeletionTests(MirrorCase):
         promote = "promote old --no-fence --now"
         self.assertEqual(self.steps_of(0, promote), "promote now")  # the source has no registry
         self.mirror["topics"] = "orders"
-        self.assertEqual(self.steps_of(0, promote, without=["schema IDs"]), "promote now, reserve IDs")
+        self.assertEqual(
+            self.steps_of(0, promote, "created _schemas", without=["schema IDs"]), "promote now, reserve IDs"
+        )
         self.registry.apply(*schema("rooms-value", 1)[2:4], 0)
         self.steps_of(0, promote, "not verified: that the schema IDs")
 
