@@ -139,6 +139,18 @@ class TopicCatalog:
                     f"--type {name}: no sampled record has this field." + (f" Did you mean {near[0]}?" if near else "")
                 )
 
+    def report_unread_topics(self) -> None:
+        """Say which topics' columns the query has used without reading the records, as `describe` does."""
+        for batches in self.opened.values():
+            if batches._spans and not batches._has_begun:
+                self._notify(f"{batches._topic}: the columns come from a sample; --thorough finds them in all records")
+
+    def missing_column_hint(self) -> str:
+        """Advice for a query that names a column which no topic has."""
+        if self._options["values"] == "auto" and not all(each._shape._has_fields for each in self.opened.values()):
+            return " Most sampled values are not JSON objects; --values json splits them into fields all the same."
+        return "" if self._options["thorough"] else " Add --thorough to find rare fields too."
+
     def quoting_hint(self, text: str) -> str:
         """Advice for a query that did not parse, if it has a topic's name that needs quotes."""
         bare = BARE_NAME.findall(re.sub(r"\"[^\"]*\"|'[^']*'", " ", text))

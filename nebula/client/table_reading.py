@@ -25,7 +25,7 @@ from nebula.errors.words import format_count
 from nebula.model import Offset, TopicPartition
 from nebula.records.aborted import AbortedBatches
 from nebula.tables.batches import raw_rows, within_times
-from nebula.tables.shapes import Shape
+from nebula.tables.shapes import Shape, may_be_framed
 
 if TYPE_CHECKING:
     from nebula.client.core.loop import Promise
@@ -58,6 +58,9 @@ class TableBatches:
         self._spans: Spans = {}
         self._bounds: Spans = {}
         """Like `_spans`, but also with the partitions that have nothing to read."""
+        self._has_begun = False
+        """Whether the reading of the range has begun. Until then, only the sample has been examined."""
+        self._has_sought_registry = False
         self._is_read = False
         """Whether an iteration has reached the end of the range."""
         self._times: range | None = None
@@ -90,8 +93,20 @@ class TableBatches:
         if not sample:
             await self._read_sample(await self._range(self._topic, "earliest", "latest", partitions), None)
         if self._shape.may_name_schemas(sample):
-            self._shape.registered = await self._registry(sample)
+            await self._seek_registry(sample)
         await self._host.work(partial(self._shape.find, sample))
+
+    async def _seek_registry(self, records: list[pa.RecordBatch]) -> None:
+        self._shape.registered = await self._registry(records)
+        self._has_sought_registry = True
+
+    async def _records(self) -> AsyncIterator[pa.RecordBatch]:
+        """Yield the records of the range. They may name schemas although those of the sample do not."""
+        self._has_begun = True
+        async for raw in self._raw_batches(self._spans, self._times):
+            if not self._has_sought_registry and may_be_framed(raw):
+                await self._seek_registry([raw])
+            yield raw
 
     async def _read_sample(self, spans: Spans, times: range | None) -> None:
         """Add the first and the last records of some partitions to the sample."""
@@ -224,7 +239,7 @@ class TableBatches:
     async def _scan(self, keep: bool) -> list[pa.Table] | None:
         kept: list[pa.Table] | None = [] if keep else None
         self._shape.skipped = 0
-        async for raw in self._raw_batches(self._spans, self._times):
+        async for raw in self._records():
             table = await self._host.work(partial(self._shape.widened, raw))
             if table is None:
                 kept = None
@@ -245,7 +260,7 @@ class TableBatches:
         self._shape.skipped, self.failure = 0, None
         self._log_notices()
         try:
-            async for raw in self._raw_batches(self._spans, self._times):
+            async for raw in self._records():
                 table = await self._host.work(partial(self._shape.rows, raw))
                 for batch in table.to_batches():
                     yield batch

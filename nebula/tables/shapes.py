@@ -121,7 +121,11 @@ class Shape:
         self._texts = TextTypes()
         self._are_values_numbers = False
         self._plain = {"key": TEXT, "header": TEXT, "value": BYTES if values == "bytes" else TEXT}
-        self._keys_have_schemas = False
+        self._keys_have_schemas: bool | None = False if values in ("text", "bytes") else None
+        """None until a key has been seen. With text and bytes, records are returned as they are stored."""
+        self._fitting_schemas: set[object] = set()
+        """The schemas and message types that inference has not seen, and that would change no column."""
+        self._has_seen_json = False
         self._evolutions: dict[object, tuple[dict[str, str], dict[str, Any]]] = {}
         self._time_fields: dict[object, dict[str, Any]] = {}
         self._protobuf_times: set[str] = set()
@@ -141,16 +145,7 @@ class Shape:
 
     def may_name_schemas(self, sample: Sequence[pa.RecordBatch]) -> bool:
         """Whether records like these need `registered`."""
-        return (
-            self._requested_format == "schema"
-            or self._needs_latest(sample)
-            or any(
-                (data[:1] == b"\0" and len(data) > 4) or any(name.endswith("_schema_id") for name, _value in headers)
-                for raw in sample
-                for part in ("key", "value")
-                for data, headers in _cells(raw, part)
-            )
-        )
+        return self._requested_format == "schema" or self._needs_latest(sample) or any(map(may_be_framed, sample))
 
     def _needs_latest(self, sample: Sequence[pa.RecordBatch]) -> bool:
         """Whether the sample has no values, so that only the topic's newest schema can determine the columns."""
@@ -170,9 +165,8 @@ class Shape:
             self._values = "schema"
             with suppress(*UNREADABLE):  # a file of Protobuf may have no message
                 self._declare(latest, b"\0")
-        keys = (self._kind(key, "key", headers) for raw in batches for key, headers in _cells(raw, "key"))
-        if self._requested_format not in ("text", "bytes"):  # those return records as they are stored
-            self._keys_have_schemas = next(keys, "") == "schema" and all(kind == "schema" for kind in keys)
+        if self._keys_have_schemas is None:
+            self._keys_have_schemas = self._have_keys_schemas(batches)
         self._build_schema()
         if self._requested_format == "auto" and not self._has_fields and batches:
             texts = _as_text(pa.concat_arrays([raw["value"] for raw in batches]))
@@ -181,6 +175,12 @@ class Shape:
             self.widened(raw)
         for raw in batches if self.has_inferred_decimals else ():
             self.widened(raw)
+
+    def _have_keys_schemas(self, batches: Iterable[pa.RecordBatch]) -> bool | None:
+        """Whether all keys of these records have a schema. None if they have no keys."""
+        with_keys = [raw for raw in batches if raw["key"].null_count < len(raw)]
+        kinds = (self._kind(key, "key", headers) for raw in with_keys for key, headers in _cells(raw, "key"))
+        return self.registered is not None and all(kind == "schema" for kind in kinds) if with_keys else None
 
     @property
     def has_inferred_decimals(self) -> bool:
@@ -203,11 +203,12 @@ class Shape:
         return "other"
 
     def _by_schema(
-        self, data: bytes, part: str, headers: Sequence[tuple[str, bytes | None]], widen: bool = False
+        self, data: bytes, part: str, headers: Sequence[tuple[str, bytes | None]], widen: bool | None = None
     ) -> tuple[Any, Container[str]]:
         """Decode a key or value with its schema.
 
-        With `widen`, also record and return the fields whose types it declares.
+        :param widen: True records and returns the fields whose types it declares. False requires that the columns
+            have types which hold those. None ignores the columns.
         """
         framed = parse_framing(data, headers, part)
         if framed is None or self.registered is None:
@@ -216,6 +217,8 @@ class Shape:
         if schema is None:
             raise ValueError(f"schema {framed[0]} is unknown")
         if schema.kind == "JSON":
+            if widen is not None:
+                self._admit_json(widen)
             return read_value(framed[1]), self._declare(schema, b"") if widen else ()
         try:
             found = decode_value(schema, framed[1])
@@ -228,7 +231,28 @@ class Shape:
         renamed, defaults = self._evolution(schema) if part == "value" else ({}, {})
         if renamed or defaults:
             found = {renamed.get(name, name): each for name, each in found.items()} | defaults
+        if widen is False:
+            self._require_fitting_types(schema, framed[1])
         return found, self._declare(schema, framed[1]) if widen else ()
+
+    def _require_fitting_types(self, schema: Any, payload: bytes) -> None:
+        """:raises ValueError: inference has not seen this schema, and would have chosen other types with it.
+        A value can seem to fit all the same, as a double does in a column of float32."""
+        message = _message_type(schema, payload)
+        if (key := message or schema) in self._declared or key in self._fitting_schemas:
+            return
+        for name, kind in self._declared_kinds(schema, message).items():
+            known = self._found.get(name)
+            before, after = (arrow_type_of(each, self._max_decimal_digits) for each in (known, wider_kind(known, kind)))
+            if name not in self._stated and before != after:
+                raise ValueError(f"its schema gives {name!r} the type {after}, unlike the records that were sampled")
+        self._fitting_schemas.add(key)
+
+    def _admit_json(self, widen: bool) -> None:
+        """:raises ValueError: the types come from Avro or Protobuf alone, so they would round or misread JSON."""
+        self._has_seen_json |= widen
+        if not self._has_seen_json and self._values == "schema" and self._typed_by_schema:
+            raise ValueError("its value is JSON, unlike the records that were sampled")
 
     def _schema(self, name: int | str | None, subject: str, of_any_topic: bool = False) -> ParsedSchema | None:
         schema = self.registered(name, subject, of_any_topic) if self.registered else None
@@ -265,16 +289,9 @@ class Shape:
 
             self._add_declared(JsonSchemaKinds(self._texts).fields(schema))
             self._declared[schema] = set()
-        message = schema.message_type(payload)[0] if hasattr(schema, "message_type") else None
+        message = _message_type(schema, payload)
         if (message or schema) not in self._declared:
-            kinds = DeclaredKinds(self._as_declared).fields(
-                schema.definition if schema.kind == "AVRO" else None, message
-            )
-            renamed, defaults = self._evolution(schema)
-            if renamed or defaults:
-                newest = DeclaredKinds(self._as_declared).fields(self._newest.definition, None)
-                kinds = {renamed.get(name, name): each for name, each in kinds.items()}
-                kinds |= {name: newest[name] for name in defaults}
+            kinds = self._declared_kinds(schema, message)
             self._add_declared(kinds)
             self._typed_by_schema.update(kinds)
             if message is not None:
@@ -282,6 +299,16 @@ class Shape:
             # A union of long and double is float64 only as long as that rounds no value.
             self._declared[message or schema] = {name for name, kind in kinds.items() if kind not in (None, FLOAT64)}
         return self._declared[message or schema]
+
+    def _declared_kinds(self, schema: Any, message: Any) -> dict[str, Any]:
+        """The kinds of the fields of an Avro schema or a Protobuf message, as the newest schema names them."""
+        kinds = DeclaredKinds(self._as_declared).fields(schema.definition if schema.kind == "AVRO" else None, message)
+        renamed, defaults = self._evolution(schema)
+        if renamed or defaults:
+            newest = DeclaredKinds(self._as_declared).fields(self._newest.definition, None)
+            kinds = {renamed.get(name, name): each for name, each in kinds.items()}
+            kinds |= {name: newest[name] for name in defaults}
+        return kinds
 
     def _add_declared(self, kinds: dict[str, Any]) -> None:
         self._check_column_count(kinds)
@@ -371,9 +398,11 @@ class Shape:
         """
         before = self.schema, self._fields
         self.has_values |= raw["value"].null_count < len(raw)
+        if self._keys_have_schemas is None:
+            self._keys_have_schemas = self._have_keys_schemas([raw])
         pairs = raw["headers"].flatten()
         is_value_fixed = self._has_fields or self._requested_format != "auto"
-        is_fixed = {"key": self._keys_have_schemas, "header": False, "value": is_value_fixed}
+        is_fixed = {"key": bool(self._keys_have_schemas), "header": False, "value": is_value_fixed}
         for part, column in (("key", raw["key"]), ("header", pairs.field("value")), ("value", raw["value"])):
             if not is_fixed[part] and self._plain[part] == TEXT and _as_text(column) is None:
                 self._plain[part] = BYTES
@@ -445,9 +474,10 @@ class Shape:
 
     def _read_by_python(self, raw: pa.RecordBatch, at: int, invalid: dict[int, str], widen: bool) -> pa.Table:
         objects: list[dict[str, Any]] = []
+        widens_types = widen if self._infers_types else None
         for row, (value, headers) in enumerate(zip(raw["value"].to_pylist(), _headers(raw), strict=True), at):
             try:
-                found = {} if value is None else self._decode_value(value, headers, widen and self._infers_types)
+                found = {} if value is None else self._decode_value(value, headers, widens_types)
             except UNREADABLE as error:
                 found, invalid[row] = {}, _describe_error(error)
             objects.append(found)
@@ -462,7 +492,10 @@ class Shape:
                 objects[row], invalid[at + row] = {}, _describe_error(error)
         return pa.Table.from_struct_array(_array(objects, pa.struct(self._fields), at, invalid))
 
-    def _decode_value(self, value: bytes, headers: Sequence[tuple[str, bytes | None]], widen: bool) -> dict[str, Any]:
+    def _decode_value(
+        self, value: bytes, headers: Sequence[tuple[str, bytes | None]], widen: bool | None
+    ) -> dict[str, Any]:
+        """:param widen: as for `_by_schema`."""
         declared: Container[str] = ()
         if callable(self._values):
             try:
@@ -473,6 +506,8 @@ class Shape:
             found, declared = self._by_schema(value, "value", headers, widen)
         else:
             found = read_object(value)
+            if widen is not None:
+                self._admit_json(widen)
         fields = found if isinstance(found, dict) else {"value": found}
         if self._round_fractions:
             fields = {
@@ -563,12 +598,16 @@ class Shape:
             return column
         if (text := _as_text(column)) is not None:
             return text
-        return _array(
-            column.to_pylist(), TEXT, 0, invalid, f"its {part} is not text, unlike the records that were sampled"
-        )
+        why = ", unlike the records that were sampled"
+        if part == "value" and self._requested_format == "text":
+            why = '; for binary values, use values="bytes" (--values bytes)'
+        return _array(column.to_pylist(), TEXT, 0, invalid, f"its {part} is not text{why}")
 
     def _keys(self, raw: pa.RecordBatch, invalid: dict[int, str]) -> pa.Array:
-        if not self._keys_have_schemas or self.registered is None:
+        if self._keys_have_schemas is None and self._have_keys_schemas([raw]):
+            for row in pc.indices_nonzero(raw["key"].is_valid()).to_pylist():
+                invalid[row] = "its key has a schema, unlike the records that were sampled"
+        if not self._keys_have_schemas:
             return self._plain_column(raw["key"], "key", invalid)
         keys: list[str | None] = []
         for row, (key, headers) in enumerate(zip(raw["key"].to_pylist(), _headers(raw), strict=True)):
@@ -587,6 +626,19 @@ class Shape:
             return _array(
                 _headers(raw), wanted, 0, invalid, "a header is not text, unlike the records that were sampled"
             )
+
+
+def may_be_framed(raw: pa.RecordBatch) -> bool:
+    """Whether a key or a value of these records may refer to a schema."""
+    framed = (raw[part].filter(pc.starts_with(raw[part], "\0")) for part in ("key", "value"))
+    return any(pc.greater(pc.binary_length(cells), 4).true_count for cells in framed) or bool(
+        pc.ends_with(raw["headers"].flatten().field("name"), "_schema_id").true_count
+    )
+
+
+def _message_type(schema: Any, payload: bytes) -> Any:
+    """The descriptor of a Protobuf value's message; None for other schemas."""
+    return schema.message_type(payload)[0] if hasattr(schema, "message_type") else None
 
 
 def _headers(raw: pa.RecordBatch) -> list[list[tuple[str, bytes | None]]]:

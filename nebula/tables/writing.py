@@ -5,11 +5,12 @@ import json
 import math
 from collections import Counter
 from collections.abc import Callable, Sequence
-from datetime import date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta, tzinfo
 from decimal import Decimal
 from functools import partial
 from itertools import count, groupby, islice
 from typing import Any
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -168,8 +169,16 @@ def _time_format(kind: pa.DataType) -> Callable[[int], str]:
         return _format_date if pa.types.is_date32(kind) else lambda count: _format_date(count // 86_400_000)
     unit_ns = NANOSECONDS[kind.unit]
     if pa.types.is_timestamp(kind):
-        return partial(_format_timestamp, unit_ns, "+00:00" if kind.tz else "")
+        return partial(_format_timestamp, unit_ns, _zone_named(kind.tz) if kind.tz else None)
     return lambda count: _format_time_of_day(count * unit_ns)
+
+
+def _zone_named(name: str) -> tzinfo:
+    """The zone of a column. DuckDB knows names that Python does not; the times then show their offset in UTC."""
+    try:
+        return UTC if name == "UTC" else ZoneInfo(name)
+    except ZoneInfoNotFoundError, ValueError:
+        return UTC
 
 
 def _format_fraction(ns: int) -> str:
@@ -192,12 +201,16 @@ def _format_date(days: int) -> str:
     return f"{year:04}-{day:%m-%d}" if 0 <= year <= 9999 else f"{year:+07}-{day:%m-%d}"
 
 
-def _format_timestamp(unit_ns: int, zone: str, count: int) -> str:
-    """ISO 8601 in UTC. A time outside the years 1 to 9999 is written as milliseconds since 1970,
+def _format_timestamp(unit_ns: int, zone: tzinfo | None, count: int) -> str:
+    """ISO 8601, with the offset of the zone. A time outside the years 1 to 9999 is written as milliseconds since 1970,
     which a stated type reads back."""
     seconds, rest = divmod(count * unit_ns, 10**9)
     if seconds in CALENDAR_S:
-        return (datetime(1970, 1, 1) + timedelta(seconds=seconds)).isoformat() + _format_fraction(rest) + zone
+        moment, offset = datetime(1970, 1, 1) + timedelta(seconds=seconds), "+00:00" if zone else ""
+        if zone and zone is not UTC and 1 < moment.year < 9999:  # the local time may be outside the calendar
+            local = moment.replace(tzinfo=UTC).astimezone(zone)
+            moment, offset = local.replace(tzinfo=None), f"{local:%:z}"
+        return moment.isoformat() + _format_fraction(rest) + offset
     if abs(count) == (1 << 63) - 1 and unit_ns == NANOSECONDS["us"]:  # DuckDB's representation
         return "infinity" if count > 0 else "-infinity"
     return f"{Decimal(f'{count * unit_ns}e-6'):f}".rstrip("0").rstrip(".")

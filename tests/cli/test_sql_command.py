@@ -61,7 +61,7 @@ class OutputTests(FakeClusterCase):
         for has_printed, status in ((False, 0), (True, 1)):
 
             def answer(query, thorough, has_printed=has_printed, **_options):
-                query.printed = has_printed
+                query.may_repeat = not has_printed
                 respond(None if thorough else RecordSchemaMismatch())
 
             self.patch(sql.SqlQuery, "answer", answer)
@@ -72,6 +72,14 @@ class OutputTests(FakeClusterCase):
         query = "sql \"select 1 a, 2 a, {'b': ['101'::bit]} c, interval 1 day d\" -o json"
         (row,) = json.loads(self.expect(0, query, "made unique").out)
         self.assertEqual(list(row.values()), [1, 2, {"b": ["101"]}, "1 day"])
+
+    def test_times_are_shown_in_the_chosen_zone(self):
+        """If this failed, a user would read a time in UTC as one in the zone that was asked for."""
+        times = "unnest(['2026-07-01 22:00:00.5Z', '2026-01-01 22:00:00Z', '9999-12-31 23:30:00Z']::timestamptz[]) t"
+        local = "2026-07-02T00:00:00.500000+02:00", "2026-01-01T23:00:00+01:00", "9999-12-31T23:30:00+00:00"
+        for output in "table", "json":
+            self.expect(0, f"""sql "set TimeZone = 'Europe/Berlin'; select {times}" -o {output}""", *local)
+        self.expect(0, f"""sql "set TimeZone = 'JST'; select {times}" """, "2026-01-01T22:00:00+00:00")
 
     def test_a_file_is_not_read_in_the_place_of_a_topic(self):
         """If this failed, a file in the current directory would answer a query about a topic."""
@@ -119,6 +127,22 @@ class TopicTests(CommandCase):
         ):
             self.assertEqual(self.columns(0, f"sql '{query}'", "a"), [(expected,)])
         self.assertEqual(self.columns(0, "sql 'select max(n) a from sales' --type n=text", "a"), [("9",)])
+
+    def test_a_small_sample_is_named_or_has_no_effect(self):
+        """If this failed, a statement would insert its rows twice, or a list of columns would pass for complete."""
+        self.patch(table_reading, "SAMPLED", 1)
+        broker = self.enterContext(Broker())
+        self.address, client = broker.bootstrap, broker.client()
+        client.publish_many("sales", [(None, {"n": 1}), (None, {"n": 1.5, "rare": 1}), (None, {"n": 2})], partition=0)
+        insert = f"attach '{self.folder}/kept.db' as kept; create table if not exists kept.runs(n int)"
+        query = f"{insert}; insert into kept.runs values (1); select count(distinct runs.rowid) a from kept.runs, sales"
+        self.assertEqual(self.columns(0, f'sql "{query}"', "a"), [(1,)])
+        self.expect(0, "sql 'describe sales'", "come from a sample", without=["rare"])
+        self.expect(0, "sql 'describe sales' --thorough", "rare", without=["sample"])
+        self.expect(0, "sql 'select sum(n) from sales'", "4.5", without=["sample"])
+        client.publish("blobs", None, b"\xff")
+        self.expect(1, "sql 'from blobs' --values text", "--values bytes")
+        self.expect(1, "sql 'select n from blobs'", "--values json")
 
     def test_numbers_between_nulls_and_empty_text(self):
         """If this failed, numbers that only a middle batch has would be invalid, or be compared as text."""

@@ -93,15 +93,28 @@ class TableRangeTests(ScriptedCase):
         found = self.result(self.client.table("stars"))["a"].to_pylist()
         self.assertEqual(set(found), {0.125, 0.5, 1, 2, 1 << 64})
 
+    def register_schema(self, topic):
+        schema = json.dumps({"type": "record", "name": "R", "fields": [{"name": "n", "type": "int"}]})
+        self.world.topic(SCHEMAS_TOPIC)
+        version = {"subject": f"{topic}-value", "version": 1}
+        key, value = version | {"keytype": "SCHEMA", "magic": 1}, version | {"id": 1, "schema": schema}
+        self.append(json.dumps(value).encode(), key=json.dumps(key).encode(), topic=SCHEMAS_TOPIC)
+
+    def test_valid_records_outside_the_sample_are_not_skipped(self):
+        """If this failed, a record with a schema or a binary key would count as invalid."""
+        self.register_schema("stars")
+        self.append(*[b'{"a": 1}'] * 300, b"\0\0\0\0\1\x0e")
+        self.append(b'{"a": 1}', key=b"\xff")
+        self.append(*[b'{"a": 1}'] * 300)
+        for options in {}, {"columns": {"n": "int"}}:
+            batches = self.result(self.client.table_batches("stars", on_invalid="skip", **options))
+            self.assertEqual(self.result(offsets_of(batches)), [*range(608)])
+
     def test_schema_of_another_topic_needs_consent(self):
         """If this failed, bytes that only look like a reference would be decoded, or real references would not."""
-        schema = json.dumps({"type": "record", "name": "R", "fields": [{"name": "n", "type": "int"}]})
         for topic, values, is_decoded in (("stars", "auto", True), ("other", "auto", False), ("other", "schema", True)):
             self.begin()
-            self.world.topic(SCHEMAS_TOPIC)
-            version = {"subject": f"{topic}-value", "version": 1}
-            key, value = version | {"keytype": "SCHEMA", "magic": 1}, version | {"id": 1, "schema": schema}
-            self.append(json.dumps(value).encode(), key=json.dumps(key).encode(), topic=SCHEMAS_TOPIC)
+            self.register_schema(topic)
             self.append(b"\0\0\0\0\1\x80\x80\2")  # eight bytes, as a long has
             with (self.assertNoLogs if is_decoded else self.assertLogs)("nebula.client"):
                 table = self.result(self.client.table("stars", values=values))

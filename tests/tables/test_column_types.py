@@ -234,6 +234,41 @@ class SchemaTests(SynchronousTestCase):
     def table(self, *values, **options):
         return table_of([*values], registered=self.registered, **options)
 
+    def sampled(self, raw):
+        shape = Shape("t", registered=self.registered)
+        shape.find([raw])
+        return shape
+
+    def test_a_schema_outside_the_sample(self):
+        """If this failed, the types of the sampled schema would round or misread the values of another one."""
+
+        def value(kind, content):
+            return self.avro(record({"name": "a", "type": kind}), {"a": content})
+
+        for early, late, expected in (
+            (value("float", 0.5), value("double", 0.1), 0.1),
+            (value("float", 0.5), b'{"a": 0.1}', 0.1),
+            (value("null", None), value("long", 7), 7),
+            (value({"type": "long", "logicalType": "timestamp-millis"}, 1), value("long", 7), "7"),
+        ):
+            shape, raw = self.sampled(raw_of([early])), raw_of([late])
+            self.assertRaisesRegex(RecordSchemaMismatch, "unlike the records that were sampled", shape.rows, raw)
+            shape.widened(raw)
+            self.assertEqual(shape.rows(raw)["a"].to_pylist(), [expected])
+        shape = self.sampled(raw_of([value("long", 1)]))
+        self.assertEqual(shape.rows(raw_of([value("int", 2)]))["a"].to_pylist(), [2])
+
+    def test_keys_outside_the_sample(self):
+        """If this failed, a condition on `_key` would miss the keys that have a schema."""
+        shape, raw = (
+            self.sampled(raw_of([{"a": 1}])),
+            raw_of([{"a": 2}], self.framed(schema("AVRO", "string"), b"\6ada")),
+        )
+        self.assertEqual(shape.rows(raw_of([{"a": 2}], b"plain"))["_key"].to_pylist(), ["plain"])
+        self.assertRaisesRegex(RecordSchemaMismatch, "its key has a schema", shape.rows, raw)
+        shape.widened(raw)
+        self.assertEqual(shape.rows(raw)["_key"].to_pylist(), ["ada"])
+
     def test_declared_avro_types(self):
         """If this failed, a column's type would depend on the values, or an empty topic would have no columns."""
         for kind, value, expected in (
