@@ -36,7 +36,7 @@ class StartedTasks:
         self._variable = variable
         variable.set(mark := ContextMark())
         self._mark: Callable[[], ContextMark | None] = ref(mark)
-        self._former = self._mark
+        self._former: Callable[[], ContextMark | None] = self._mark
 
     def check(self) -> bool:
         """Whether a task may have been started since the last check."""
