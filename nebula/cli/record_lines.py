@@ -116,7 +116,17 @@ def _is_unfinished_json(text: str) -> bool:
 
 
 def without_ends(lines: Iterable[bytes]) -> Iterator[bytes]:
-    return (line[:-1].removesuffix(b"\r") if line.endswith(b"\n") else line for line in lines)
+    """:raises UnclearText: the input has no line feed, and may have lines that end with a carriage return."""
+    for number, line in enumerate(lines):
+        if line.endswith(b"\n"):
+            yield line[:-1].removesuffix(b"\r")
+        elif not number and b"\r" in line[:-1]:
+            raise UnclearText(
+                "the input has carriage returns, but no line feed, so it would become one record. "
+                r"Convert its line ends with `tr '\r' '\n'`, or end it with a line feed if it is one record"
+            )
+        else:
+            yield line
 
 
 def text_records(

@@ -48,6 +48,12 @@ class ProduceTests(FakeClusterCase):
             self.expect(0, command, "3 records published", stdin="a=\nb=c=d\r\ne", changes=changes)
         self.assertEqual(set(self.partitions), {1})
 
+    def test_lines_that_end_with_carriage_returns(self):
+        """If this failed, all lines of such a file would become one record."""
+        for text in "a\rb\r", "a\rb":
+            self.expect(1, "produce orders", "carriage returns, but no line feed", stdin=text)
+        self.expect(0, "produce orders", "1 record published", stdin="a\rb\r\n", changes=None)
+
     def test_a_new_topic_is_named(self):
         """If this failed, a misspelt topic would be created without a word."""
         self.expect(0, "produce orders", without=["created"], stdin="a", changes=None)
