@@ -218,6 +218,12 @@ class AnnotationTests(SynchronousTestCase):
             self.assertEqual(asdict(record_of(encoded(stored, "value")).json(cls)), stored)
             self.assertEqual(record_of(b'{"count": 3}').json(cls).total, 1500)
 
+    def test_a_field_that_the_class_sets_does_not_fit(self):
+        """If this failed, a record would silently get a new ID in place of its own."""
+        self.assertRaisesRegex(ValueError, r"\.id", record_of(b'{"cents": 1, "id": "order-7"}').json, Event)
+        lax = make_dataclass("Lax", [("total", int, field(init=False, default=None))])
+        self.assertEqual(record_of(encoded(lax(), "value")).json(lax), lax())
+
     def test_integers_in_a_float(self):
         """If this failed, a large integer would be rounded, or a float that JavaScript has written would
         become an integer."""
