@@ -42,8 +42,14 @@ def total_lag(mirror: MirrorStatus) -> int | None:
     return mirror["lag_records"] if mirror.get("lag_known", True) else None
 
 
+def longest_lag_s(partitions: list[MirroredPartitionStatus]) -> float | None:
+    """The longest lag of these partitions in seconds; None if one is unknown."""
+    known = [row["lag_seconds"] for row in partitions if row["lag_seconds"] is not None]
+    return max(known, default=0.0) if len(known) == len(partitions) else None
+
+
 def with_unknown_lag(row: Mapping[str, Any]) -> dict[str, Any]:
-    return {**row, "lag_records": "unknown"} if row["lag_records"] is None else dict(row)
+    return {**row, **{name: "unknown" for name in ("lag_records", "lag_seconds") if row[name] is None}}
 
 
 def _by_topic(partitions: list[MirroredPartitionStatus]) -> list[dict[str, Any]]:
@@ -61,7 +67,7 @@ def _by_topic(partitions: list[MirroredPartitionStatus]) -> list[dict[str, Any]]
                 "partitions": len(topic_rows),
                 "state": worst["state"],
                 "lag_records": None if None in lags else sum(filter(None, lags)),
-                "lag_seconds": max(row["lag_seconds"] or 0.0 for row in topic_rows),
+                "lag_seconds": longest_lag_s(topic_rows),
                 "skipped_records": sum(row["skipped_records"] for row in topic_rows),
                 "reason": worst["reason"] and f"partition {worst['partition']}: {worst['reason']}",
             }

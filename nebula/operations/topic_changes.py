@@ -18,6 +18,7 @@ from nebula.cluster.retention_words import describe_retention
 from nebula.cluster.topics import preset_configs
 from nebula.errors.client import ClientError, NotAuthorised
 from nebula.operations.core_calls import run_with_core
+from nebula.operations.feedback import Feedback
 
 if TYPE_CHECKING:
     from nebula.broker.admin.responses.topics import RetentionStatus
@@ -91,7 +92,9 @@ def has_records(client: NebulaClient, topic: str) -> bool:
     return any(low < high or min(low, high) < 0 for low, high in client.offsets(topic).values())
 
 
-def plan_more_partitions(client: NebulaClient, topic: str, total: int, configs: Configs) -> str | None:
+def plan_more_partitions(
+    client: NebulaClient, topic: str, total: int, configs: Configs, feedback: Feedback
+) -> str | None:
     """Describe what more partitions do to the keys of a topic. None if its newest records have no keys.
 
     :raises ClientError: the cluster refuses that number.
@@ -105,5 +108,10 @@ def plan_more_partitions(client: NebulaClient, topic: str, total: int, configs: 
             client.consume(topic, offset=-SAMPLED_RECORDS, until_end=True, timeout=SAMPLE_TIMEOUT_S) as records,
         ):
             if all(record.key is None for record in records):
+                if any(high - low > SAMPLED_RECORDS for low, high in client.offsets(topic).values()):
+                    feedback.note(
+                        f"note: the newest {SAMPLED_RECORDS} records of each partition have no keys, and older ones "
+                        "were not examined. With more partitions, most keys move to another one"
+                    )
                 return None
     return warn_of_more_partitions(configs)

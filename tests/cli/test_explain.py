@@ -47,7 +47,9 @@ class PartitionTests(FakeClusterCase):
         ):
             self.configs["orders"]["min.insync.replicas"] = str(minimum)
             self.topics["orders"][0] = partition(0, range(1, replicas + 1), in_step=list(range(1, in_sync + 1)))
-            self.expect(0, "explain orders", "1 of 2 partitions of orders are healthy", phrase)
+            self.expect(0, "explain orders", "1 of 2 partitions of orders are healthy", phrase, without=["be read"])
+        self.responses["topic_configs"] = NotAuthorised()
+        self.expect(0, "explain orders-0", "min.insync.replicas is higher, which could not be read")
 
     def test_a_learner_is_not_in_the_quorum(self):
         """If this failed, a move to a node that is down would seem to put writes at risk."""
@@ -93,6 +95,8 @@ class PartitionTests(FakeClusterCase):
         ]
         self.expect(0, "explain orders-0", "blocked at offset 0: transaction bills")
         self.expect(0, "explain orders-1", without=["blocked"])
+        self.responses["open_transactions"] *= 12
+        self.expect(0, "explain orders-0", "2 more open transactions")
         self.responses["open_transactions"] = NotAuthorised()
         self.expect(0, "explain orders-0", without=["transaction"])
 

@@ -1,9 +1,12 @@
 """The changes, dry runs and exit statuses of `nebula group`, `txn` and `schedule`."""
 
+from contextlib import redirect_stderr, redirect_stdout
 from datetime import timedelta
+from io import StringIO
 from types import SimpleNamespace
 
 from nebula.backup.cluster_access import ClusterAccess
+from nebula.cli.commands import groups
 from nebula.client import (
     GroupInfo,
     GroupReset,
@@ -133,6 +136,12 @@ class GroupTests(FakeClusterCase):
         self.reports["groups/billing?current=1"] = {"current": True, "partitions": [*rows, rows[0] | {"lag": None}]}
         self.assertEqual(self.columns(0, "group lag billing", "committed", "lag"), [(9, 0), (None, None)])
         self.assertEqual(self.columns(0, "group lag", "lag", "partitions"), [(0, 1)])
+
+    def test_a_partial_lag_is_a_lower_bound(self):
+        """If this failed, the lag of some partitions would pass for that of the group."""
+        with redirect_stdout(StringIO()), redirect_stderr(StringIO()) as err:
+            groups._show_lag([{"lag": 9}, {"lag": None}], has_members=False)
+        self.assertIn("the lag is at least 9 records", err.getvalue())
 
     def test_describe_names_silent_members(self):
         """If this failed, a dead member would look alive, or a joining one dead."""
@@ -336,3 +345,7 @@ class ScheduleTests(FakeClusterCase):
         )
         self.responses["publish"] = TimedOut()
         self.expect(3, r"schedule cancel mails '\xff'", changes=None)
+        self.responses["publish"] = NotAuthorised()
+        self.expect(1, r"schedule cancel mails '\xff'", without=["cancelled"], changes=None)
+        self.responses["consume"] = NotAuthorised()
+        self.expect(0, r"schedule cancel mails '\xff'", "taken literally", changes=None)

@@ -111,6 +111,9 @@ class StatusTests(MirrorCase):
         self.assertEqual(self.columns(0, "mirror status", "name", "lag_records"), [("other", 0), ("old", None)])
         self.expect(0, "mirror status", "unknown")
         self.expect(0, "mirror status old", "unknown lag in 1 partition", "copying  unknown")
+        self.mirror["partitions"] = [row(), row(lag_records=None, lag_seconds=None)]
+        self.assertEqual(self.columns(0, "mirror status", "lag_seconds"), [(0,), (None,)])
+        self.assertRegex(self.expect(0, "mirror status old").out, "copying +unknown +unknown")
 
     def test_a_topic_has_the_state_of_its_worst_partition(self):
         """If this failed, a stopped partition would be hidden by those that copy."""

@@ -92,6 +92,12 @@ class SchemaCommandTests(CommandCase):
         self.assertEqual(self.sent(0, "compatibility full -s a", [{}, level])[0], "PUT config/a")
         self.assertEqual(json.loads(self.requests[0].data), {"compatibility": "FULL"})
 
+    def test_show_keeps_all_digits(self):
+        """If this failed, a schema that is shown and registered elsewhere would have other limits or defaults."""
+        self.sent(0, "show prices", [{"schema": '{"maximum":0.5}'}], '"maximum": 0.5')
+        for number in "99999999999999999.99", "1e400":
+            self.sent(0, "show prices", [{"schema": f'{{"maximum":{number}}}'}], number)
+
     def test_list_reads_all_pages(self):
         """If this failed, subjects after the first page would be missing."""
         row = {"subject": "a", "version": 1, "id": 1}

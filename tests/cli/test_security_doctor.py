@@ -54,6 +54,11 @@ class SecurityDoctorTests(SynchronousTestCase):
             self.assertEqual(said[0], status, said)
             self.assertIn(todo or "", said[4] or "", said)
 
+    def test_a_shortened_list_of_clients_says_so(self) -> None:
+        """If this failed, an operator would secure the named clients, and lock the others out."""
+        said = security_finding({"n1": node(3, open_clients=4, **{"from": list("abc")})})
+        self.assertIn("from addresses such as a, b and c are not", said[3])
+
     def test_one_weak_node_decides_in_any_position(self) -> None:
         """If this failed, a cluster would be called safe although one node is open."""
         secured = node(3, guarded=True)

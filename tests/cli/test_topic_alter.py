@@ -71,3 +71,9 @@ class AlterTests(NodeCase):
             self.assertEqual(self.partitions(topic), 1)
             self.expect(0, f"topic alter {topic} -p 6 --yes")
             self.assertEqual(self.partitions(topic), 6)
+
+    def test_keys_before_the_examined_records(self):
+        """If this failed, silence would suggest that no record of the topic has a key."""
+        self.expect(0, "topic alter orders -p 2", without=["not examined"])
+        self.client.publish_many("orders", [("ada", "old")] + [(None, "new")] * 100, partition=0)
+        self.expect(0, "topic alter orders -p 3", "older ones were not examined")

@@ -153,11 +153,8 @@ def _explain_partition(
         if on_nebula
         else int(client.topic_configs(topic)["min.insync.replicas"].value or 1)
     )
-    if on_nebula and partition.leader >= 0:
-        needed = max(
-            needed,
-            min(_min_isr(client, topic), len(partition.replicas), len(move.goal if move else partition.replicas)),
-        )
+    min_isr = _min_isr(client, topic) if on_nebula and partition.leader >= 0 else 1
+    needed = max(needed, min(min_isr or 1, len(partition.replicas), len(move.goal if move else partition.replicas)))
     is_replicated = len(partition.replicas) != 1
     on_disk = "on disk " if on_nebula else ""
     needing = f"{needed} of them" if is_replicated else "it"
@@ -165,6 +162,8 @@ def _explain_partition(
         f"{name} is stored on {cluster.names(partition.replicas)}; "
         f"{needing} must have a record {on_disk}before it is acknowledged."
     )
+    if min_isr is None and needed < len(partition.replicas):
+        yield "More are needed if the topic's min.insync.replicas is higher, which could not be read."
     if move is not None:
         yield _describe_move(move, partition.replicas, registered, cluster)
     if partition.leader < 0:
@@ -207,12 +206,12 @@ def _describe_move(move: Moving, voters: Sequence[int], running: Container[int],
     return text
 
 
-def _min_isr(client: NebulaClient, topic: str) -> int:
-    """The topic's min.insync.replicas, or its default if the configs cannot be read."""
+def _min_isr(client: NebulaClient, topic: str) -> int | None:
+    """The topic's min.insync.replicas; None if the configs cannot be read."""
     try:
         return int(client.topic_configs(topic, timeout=REPORT_TIMEOUT_S)["min.insync.replicas"].value or 1)
     except ClientError:
-        return 1
+        return None
 
 
 def _describe_open_transactions(client: NebulaClient, tp: TopicPartition) -> Iterator[str]:
@@ -237,6 +236,8 @@ def _describe_open_transactions(client: NebulaClient, tp: TopicPartition) -> Ite
             state = f"a transaction of producer {name} is hanging, and no coordinator will end it"
         abort = f"To abort it now, which discards its records, run `nebula txn abort {name}`."
         yield f"read_committed consumers are blocked at offset {first}: {state}. {abort}"
+    if len(blocking) > MAX_SHOWN:
+        yield f"`nebula txn list` has {format_count(len(blocking) - MAX_SHOWN, 'more open transaction')} there."
 
 
 def _describe_lost_disks(client: NebulaClient, name: str) -> str:

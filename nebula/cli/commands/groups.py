@@ -148,7 +148,8 @@ def _show_lag(lags: list[dict[str, Any]], has_members: bool) -> None:
     click.echo()
     show([{name: value for name, value in row.items() if name != "member"} for row in lags], "table")
     if not has_members and (waiting := sum(row["lag"] or 0 for row in lags)):
-        click.echo(f"no member is consuming, and the lag is {format_count(waiting, 'record')}", err=True)
+        bound = "at least " if any(row["lag"] is None for row in lags) else ""
+        click.echo(f"no member is consuming, and the lag is {bound}{format_count(waiting, 'record')}", err=True)
 
 
 @click.command()

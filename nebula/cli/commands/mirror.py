@@ -6,7 +6,7 @@ import click
 from nebula.cli.advice import with_cluster
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
-from nebula.cli.mirror_status import describe_mirror, total_lag, with_unknown_lag
+from nebula.cli.mirror_status import describe_mirror, longest_lag_s, total_lag, with_unknown_lag
 from nebula.cli.output import format_count, output_option, printable, show, show_one
 from nebula.cli.terminal import TERMINAL
 from nebula.operations.mirrors import create_mirror, statuses, verify_mirror
@@ -73,7 +73,9 @@ def status(name: str | None, partitions: bool, brokers: BrokerList, output: str)
     """List the mirrors, or show the topics of the mirror NAME, its errors, and what a promotion would wait for."""
     with connect(brokers) as client:
         mirrors = statuses(client, name)
-    found = [{**each, "lag_records": total_lag(each)} for each in mirrors]
+    found = [
+        {**each, "lag_records": total_lag(each), "lag_seconds": longest_lag_s(each["partitions"])} for each in mirrors
+    ]
     if name is None:
         columns = ("name", "state", "topics", "lag_records", "lag_seconds", "contact_seconds", "error")
         rows = found if output == "json" else [with_unknown_lag({key: each[key] for key in columns}) for each in found]

@@ -171,9 +171,13 @@ def cancel(topic: str, ids: tuple[str, ...], brokers: BrokerList) -> None:
 def _cancel_escaped(client: NebulaClient, topic: str, shown: set[str]) -> None:
     """Cancel the schedules whose IDs `list` prints like this. Its escapes are ambiguous, so the IDs are looked up."""
     name = schedule_topic(topic)
-    with suppress(NotAuthorised):  # then this user has not listed them either
-        for key in {each.key for each in client.consume(name, until_end=True) if printable(each.key) in shown}:
-            client.publish(name, key, None)
+    try:
+        keys = {each.key for each in client.consume(name, until_end=True) if printable(each.key) in shown}
+    except NotAuthorised:
+        click.echo("warning: backslashes are taken literally, because this user may not look up binary IDs", err=True)
+        return
+    for key in keys:
+        client.publish(name, key, None)
 
 
 def pending_counts(client: NebulaClient, topic: str | None = None) -> dict[str, int | None]:

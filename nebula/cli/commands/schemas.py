@@ -19,6 +19,7 @@ from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import output_option, printable, show
 from nebula.client.serialization.registry import basic_authorization, send_registry_request
 from nebula.ports import Ports
+from nebula.records.json_text import fits_double
 from nebula.schemas import RegistryRefusal
 from nebula.schemas.api import MAX_REQUEST_BYTES
 from nebula.schemas.subject_configs import LEVELS
@@ -228,9 +229,16 @@ def list_(call_registry: CallRegistry, subject: str | None, output: str) -> None
 def show_(call_registry: CallRegistry, subject: str, version: str) -> None:
     """Print the latest schema of SUBJECT, or its VERSION."""
     text = call_registry("GET", f"subjects/{_path_segment(subject)}/versions/{_path_segment(version)}")["schema"]
-    with suppress(ValueError):
-        text = json.dumps(json.loads(text), indent=2, ensure_ascii=False)
+    with suppress(ValueError):  # then it is printed as it is stored
+        text = json.dumps(json.loads(text, parse_float=_exact_float), indent=2, ensure_ascii=False)
     click.echo("\n".join(printable(line.expandtabs(4)) for line in text.splitlines()))
+
+
+def _exact_float(text: str) -> float:
+    """:raises ValueError: a float would change this number."""
+    if not fits_double(text):
+        raise ValueError(text)
+    return float(text)
 
 
 @click.command()

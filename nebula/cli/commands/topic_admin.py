@@ -264,7 +264,7 @@ def alter(
         is_growing = partitions is not None and partitions > count
         is_at_risk = bool(change.warning or is_growing) and not yes and has_records(client, name)
         split = (
-            plan_more_partitions(client, name, partitions, change.after)
+            plan_more_partitions(client, name, partitions, change.after, TERMINAL)
             if partitions and is_growing and is_at_risk
             else None
         )

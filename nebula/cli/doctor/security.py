@@ -82,7 +82,9 @@ def _clients_finding(reports: Mapping[str, SecurityReport]) -> Finding:
         return Finding("ok", "security", None, "nodes and clients are secured")
     open_connections = sum(reports[name]["open_clients"] for name in without_auth)
     if open_connections:
-        addresses = join_names(sorted({address for name in without_auth for address in reports[name]["from"]})[:3])
+        known = sorted({address for name in without_auth for address in reports[name]["from"]})
+        may_lack_some = len(known) >= 3 and open_connections > 3  # a node reports only some addresses too
+        addresses = ("addresses such as " if may_lack_some else "") + join_names(known[:3])
         text = (
             f"the nodes are secured, but {format_count(open_connections, 'client connection')} from {addresses} "
             f"{'is' if open_connections == 1 else 'are'} not"
