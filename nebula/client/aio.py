@@ -27,7 +27,7 @@ from nebula.client.core.producing.outputs import SCOPE, NotifyingOutput, registe
 from nebula.client.host import ClientHost, CoreCall
 from nebula.client.options import cluster, tls_context
 from nebula.client.session import ClientSession
-from nebula.client.started_tasks import is_left_by_loop
+from nebula.client.started_tasks import LOOP_MARK
 from nebula.client.views.view import BaseView
 from nebula.errors.client import ClientError
 
@@ -312,7 +312,7 @@ def _awaited_as_output(method: Callable[..., Any]) -> Callable[..., Any]:
         output = None
         if (scope := SCOPE.get(None)) is not None and scope.collectors:
             output = TaskOutput() if waits else None
-            if scope.has_ended or is_left_by_loop():
+            if scope.has_ended or ((mark := LOOP_MARK.get(None)) is not None and mark.is_finished):
                 self._host.warn_of_late_publish()
         try:
             return await begin(self, *args, **kwargs)

@@ -7,24 +7,18 @@ creator's context variables. So the creator puts an object into one, replaces it
 
 from collections.abc import Callable
 from contextvars import ContextVar
-from weakref import WeakSet, ref
+from weakref import ref
 
 
 class ContextMark:
     """The value of a context variable during one record."""
 
-    __slots__ = ("__weakref__",)
+    is_finished = False
+    """Whether the loop has finished the record. Only the tasks that it has left behind still have this mark."""
 
 
 LOOP_MARK = ContextVar[ContextMark]("nebula_loop_mark")
 ATTEMPT_MARK = ContextVar[ContextMark]("nebula_attempt_mark")
-_finished_marks = WeakSet[ContextMark]()
-"""The marks of finished records whose tasks still exist."""
-
-
-def is_left_by_loop() -> bool:
-    """Whether the current task was started for a record that its loop has finished."""
-    return bool(_finished_marks) and LOOP_MARK.get(None) in _finished_marks
 
 
 class StartedTasks:
@@ -48,4 +42,4 @@ class StartedTasks:
     def leave_behind(self) -> None:
         """Note that the record of the tasks that the last `check` has found is finished."""
         if (mark := self._former()) is not None:
-            _finished_marks.add(mark)
+            mark.is_finished = True

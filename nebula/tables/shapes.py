@@ -86,12 +86,8 @@ class Shape:
         :param threads: JSON is read on all cores.
         :raises InvalidArgument: an argument is invalid.
         """
-        for name, chosen, known in (
-            ("values", "auto" if callable(values) else values, VALUES),
-            ("on_invalid", on_invalid, INVALID_POLICIES),
-        ):
-            if chosen not in known:
-                raise InvalidArgument(f"{name} is {chosen!r}; it should be one of {', '.join(known)}")
+        _require_choice("values", "auto" if callable(values) else values, VALUES)
+        _require_choice("on_invalid", on_invalid, INVALID_POLICIES)
         if types is not None and columns is not None:
             raise InvalidArgument(
                 "columns and types cannot be combined: columns specifies all fields, and types only some"
@@ -126,6 +122,7 @@ class Shape:
         self._fitting_schemas: set[object] = set()
         """The schemas and message types that inference has not seen, and that would change no column."""
         self._has_seen_json = False
+        """Whether inference has read a JSON value in Python, as it reads all values beside those with a schema."""
         self._evolutions: dict[object, tuple[dict[str, str], dict[str, Any]]] = {}
         self._time_fields: dict[object, dict[str, Any]] = {}
         self._protobuf_times: set[str] = set()
@@ -626,6 +623,11 @@ class Shape:
             return _array(
                 _headers(raw), wanted, 0, invalid, "a header is not text, unlike the records that were sampled"
             )
+
+
+def _require_choice(name: str, chosen: str, known: Sequence[str]) -> None:
+    if chosen not in known:
+        raise InvalidArgument(f"{name} is {chosen!r}; it should be one of {', '.join(known)}")
 
 
 def may_be_framed(raw: pa.RecordBatch) -> bool:
