@@ -192,15 +192,14 @@ class PartialTests(SynchronousTestCase):
         self.other.publish("orders", "k", "open")
 
     def test_single_topics_keep_inherited_retention(self) -> None:
-        """If this failed, a topic that is copied without the cluster's defaults would lose its records
-        after seven days."""
-        ClusterAccess(self.client).set_configs(None, {"log.retention.ms": "-1"})
+        """If this failed, a topic that is copied without the cluster's defaults would lose its retention."""
+        ClusterAccess(self.client).set_configs(None, {"log.retention.ms": "7776000000"})
         self.assertEqual(
             back_up(self.client, self.place, ["orders"], now=DAY).catalog.topics["orders"].configs,
-            {"retention.ms": "-1"},
+            {"retention.ms": "7776000000"},
         )
         self.assertEqual((self.create().code, self.restore("-t", "orders").code), (0, 0))
-        self.assertEqual(self.other.topic_configs("orders")["retention.ms"].value, "-1")
+        self.assertEqual(self.other.topic_configs("orders")["retention.ms"].value, "7776000000")
 
     def test_offset_taken_by_a_change_of_members(self) -> None:
         """If this failed, a disk that is replaced during a restore would cost records without a word,
