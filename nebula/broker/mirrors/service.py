@@ -605,7 +605,8 @@ class Mirrors(NodeService):
             for topic, rows in by_topic.items():
                 if all(row["lag_records"] is not None for row in rows):
                     yield "nebula_mirror_lag_records", (name, topic), sum(row["lag_records"] or 0 for row in rows)
-                yield "nebula_mirror_lag_seconds", (name, topic), max(row["lag_seconds"] or 0.0 for row in rows)
+                if all(row["lag_seconds"] is not None for row in rows):
+                    yield "nebula_mirror_lag_seconds", (name, topic), max(row["lag_seconds"] or 0.0 for row in rows)
                 yield "nebula_mirror_skipped_records", (name, topic), self._skipped[name, topic]
 
     def problems(self) -> Iterator[HealthProblem]:

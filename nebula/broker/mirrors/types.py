@@ -63,7 +63,7 @@ class MirrorStatus(SynchronizationStatus):
     users: Annotated[bool, "whether users are copied too"]
     lag_records: Annotated[int, "the sum over the partitions whose lag is known"]
     lag_known: Annotated[bool, "whether the source has been examined, and the lag of every partition is known"]
-    lag_seconds: Annotated[float, "the maximum over its partitions"]
+    lag_seconds: Annotated[float, "the maximum over the partitions whose lag is known"]
     skipped_records: Annotated[int, "the sum over its partitions"]
     lost_tombstones: Annotated[list[str], "the partitions that may keep deleted keys, or differ by compaction"]
     partitions: Annotated[list[MirroredPartitionStatus], "sorted by topic and number"]

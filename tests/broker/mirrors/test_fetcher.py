@@ -191,6 +191,15 @@ class LagTests(ManualMirrorCase):
         status, samples = self.status(), {name: value for name, _labels, value in self.mirrors.samples()}
         return status["lag_known"], status["lag_records"], samples.get("nebula_mirror_lag_records")
 
+    def test_a_partition_that_is_not_followed_has_no_lag_in_seconds(self):
+        """If this failed, a dashboard would show a mirror that copies nothing as up to date."""
+        self.follow()
+        self.assertIn("nebula_mirror_lag_seconds", [name for name, *_ in self.mirrors.samples()])
+        here = self.mirrors._rows_here(self.status()["name"])
+        rows = [(replica, row | {"lag_seconds": None}) for replica, row in here]
+        self.patch(self.mirrors, "_rows_here", lambda _name: rows)
+        self.assertNotIn("nebula_mirror_lag_seconds", [name for name, *_ in self.mirrors.samples()])
+
     def test_an_open_transaction_holds_the_mirror_back(self):
         """If this failed, a mirror that is behind would report no lag, or no health problem after five minutes."""
         self.follow()

@@ -224,7 +224,8 @@ METRICS: dict[str, MetricInfo] = {
     "nebula_mirror_lag_seconds": MetricInfo(
         "gauge",
         ("mirror", "topic"),
-        "Longest time since one of the mirrored partitions led by this node was caught up.",
+        "Longest time since one of the mirrored partitions led by this node was caught up. "
+        "Absent while that is unknown.",
     ),
     "nebula_mirror_skipped_records": MetricInfo(
         "counter", ("mirror", "topic"), "Offsets that expired at the source before this node copied them."

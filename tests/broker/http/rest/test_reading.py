@@ -202,6 +202,14 @@ class StreamTests(ReadingCase):
         self.next_piece(chosen)
         self.assertEqual(self.next_piece(chosen), ": still here\n\n")
 
+    def test_a_stream_ends_when_its_topic_outgrows_it(self):
+        """If this failed, a stream would silently miss the records of the new partitions."""
+        self.patch(records, "MAX_STREAM_PARTITIONS", 2)
+        whole = self.reply(f"{GET}?format=events")
+        self.node.submit(AddPartitions("orders", 2, ((0, ("n1",)),)))
+        self.assertRaises(RecordRequestRefused, self.body_of, whole)
+        self.assertEqual(self.status(f"{GET}?format=events"), 400)
+
     def test_streams_have_their_own_limit(self):
         """If this failed, open pages would keep a plain read out, or streams would be unlimited."""
         self.patch(records, "MAX_READERS", 1)
