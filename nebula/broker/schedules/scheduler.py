@@ -1,5 +1,6 @@
 """The loop that delivers the schedules of one schedule topic, for one term of its leader."""
 
+from base64 import b64encode
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
@@ -24,10 +25,12 @@ from nebula.cluster.transactions import ProducerEpoch
 from nebula.model import NebulaError, Offset
 from nebula.records.batch import read_header
 from nebula.records.batch_memory import BatchExceedsMemory
+from nebula.records.job_selection import key_name
 from nebula.records.record import Record, build_batch, record_size
 from nebula.records.recurrence_rules import InvalidRule, RecurrenceRule
 from nebula.records.retries import PREFIX as RETRY_PREFIX
 from nebula.records.schedules import (
+    KEY,
     MAX_DELIVERY_RECORDS,
     PROGRESS,
     Receipt,
@@ -516,8 +519,12 @@ class Scheduler:
 def _listed_schedule(entry: Entry, record: Record) -> ListedSchedule:
     timing = timing_of(record)
     cron, zone, every_ms = timing.rule if isinstance(timing, RuleDeclaration) else RecurrenceRule()
+    shown = (schedule_id := record.key or b"").decode("utf-8", "backslashreplace")
     return {
-        "id": (record.key or b"").decode("utf-8", "backslashreplace"),
+        "id": shown,
+        "id_base64": None if shown.encode() == schedule_id else b64encode(schedule_id).decode(),
+        "key": key_name(dict(record.headers).get(KEY)),
+        "preview": (record.value or b"")[:100].decode(errors="backslashreplace"),
         "due_ms": due_of(entry),
         "offset": offset_of(entry),
         "cron": cron or None,

@@ -1,6 +1,6 @@
 """The status of scheduled records, as the clients and the console receive it."""
 
-from typing import Annotated, Literal, NamedTuple, TypedDict
+from typing import Annotated, Literal, NamedTuple, NotRequired, TypedDict
 
 RetryAction = Literal["count", "run", "discard"]
 
@@ -14,6 +14,9 @@ class ListedSchedule(TypedDict):
     cron: Annotated[str | None, "the cron expression, if it recurs by one"]
     zone: Annotated[str | None, "the time zone of `cron`"]
     every_ms: Annotated[int | None, "the interval in milliseconds, if it recurs by one"]
+    id_base64: NotRequired[Annotated[str | None, "the bytes of an ID that is not UTF-8"]]
+    key: NotRequired[Annotated[str | None, "the key of its record, as the list of jobs names keys"]]
+    preview: NotRequired[Annotated[str, "the first 100 bytes of its value, as text"]]
 
 
 class ScheduleStatus(TypedDict):

@@ -77,7 +77,10 @@ class RecurringTests(ScheduleCase):
             dict(self.committed()[0].headers), times | {DELIVERY_ID: occurrence_id("t", b"a", MINUTE, START_MS)}
         )
         self.assertEqual(
-            self.status("next")[0],
+            [
+                {name: row[name] for name in row.keys() - {"id_base64", "key", "preview"}}
+                for row in self.status("next")[0]
+            ],
             [
                 {"id": "a", "due_ms": START_MS + 60_000, "offset": 0, "every_ms": 60_000}
                 | dict.fromkeys(("cron", "zone")),

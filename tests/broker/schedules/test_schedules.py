@@ -293,8 +293,9 @@ class ScheduleTopicTests(ScheduleTopicCase):
             self.assertEqual(ask("POST", f"at={due}&id=a", b"later"), (200, last))
         first, second = ask("POST", "at=1h&lines=true&key=k", two)[1]["records"]
         self.assertEqual(ask("DELETE", f"id={first['id']}")[0], 200)
-        no_rule = dict.fromkeys(("cron", "zone", "every_ms"))
-        self.assertEqual(ask("GET")[1]["next"], [second | no_rule, last | no_rule])
+        no_rule = dict.fromkeys(("cron", "zone", "every_ms", "id_base64"))
+        listed = [second | {"key": "k", "preview": "two"}, last | {"key": None, "preview": "later"}]
+        self.assertEqual(ask("GET")[1]["next"], [each | no_rule for each in listed])
         self.assertEqual(unlike("schedules", http(self.broker, "GET", "/api/schedules")[1]), [])
         self.assertEqual(values(self.client), [])
         self.broker.advance(hours=2)
