@@ -90,5 +90,5 @@ class FileTests(SynchronousTestCase):
         sizes = {name: len(compress(b"".join(self.fetch(f"console/{name}").written))) for name in OWN}
         imported = {name for module in OWN for name in re.findall(r'from "\./(.*)"', (FOLDER / module).read_text())}
         on_demand = {name for name in OWN if name.endswith(".js")} - imported - {"app.js"}
-        self.assertLess(sum(sizes[name] for name in on_demand), 18_500)
-        self.assertLess(sum(size for name, size in sizes.items() if name not in on_demand), 60_500)
+        self.assertLess(sum(sizes[name] for name in on_demand), 23_000)
+        self.assertLess(sum(size for name, size in sizes.items() if name not in on_demand), 60_000)

@@ -8,12 +8,12 @@ import { HELP, listen } from "./keys.js";
 import { Nodes } from "./nodes.js";
 import { Overview } from "./overview.js";
 import { Raft } from "./raft.js";
-import { Acls } from "./acls.js";
 import { api, route, to, useRoute } from "./route.js";
 import { DENIED, get, hold, live, useNews, useWatch } from "./store.js";
 import { Topics } from "./topics.js";
 import { Window, Wrong, lazy, learn } from "./ui.js";
 
+const Acls = lazy(() => import("./acls.js"), "Acls");
 const Chaos = lazy(() => import("./chaos.js"), "Chaos");
 const Schemas = lazy(() => import("./schemas.js"), "Schemas");
 const Schedules = lazy(() => import("./schedules.js"), "Schedules");
