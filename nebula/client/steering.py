@@ -115,7 +115,7 @@ class JobSteering(Administration):
 
         The jobs never run again, and leave no dead letters. In a consumer group without members, this skips `jobs`.
 
-        :param state: "retrying" or "ready". By default, `jobs` and `key` take both, and others only retrying jobs.
+        :param state: "retrying" or "ready". By default, `all` takes only retrying jobs, and the others take both.
         :param plan: the result of `plan_discard` for the same selection. Only its jobs are deleted, if they still wait.
         """
         selection, calls = job_selection(jobs, error, key, all, state), self._job_calls(group, timeout)

@@ -35,10 +35,12 @@ class Granter:
         snapshot: ClusterSnapshot,
         clients: UserClients,
         check: Callable[[Caller, Operation, Resource, str], None],
+        explain_no_effect: Callable[[Rule], str | None],
     ) -> None:
         self._snapshot = snapshot
         self._clients = clients
         self._check = check
+        self._explain_no_effect = explain_no_effect
 
     async def add(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
@@ -50,6 +52,7 @@ class Granter:
         return ActionOutcome(
             f"{'Added' if execute else 'This would be added'}: {describe_rule(rule)}.",
             _rule_command("add", rule, exact=True),
+            warning=self._explain_no_effect(rule),
         )
 
     async def remove(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:

@@ -1,7 +1,7 @@
 """The console's actions. Each reports what it did or would do, and the equivalent command.
 
 A preview returns a *plan*. An action that gets one is first previewed again, within the plan's offsets, and is executed
-only if that shows the same.
+only if that shows the same. If it then changes less than its preview has counted, its result says so.
 """
 
 import shlex
@@ -34,6 +34,7 @@ from nebula.broker.admin.tables import (
     ActionBody,
     ActionOutcome,
     BadRequest,
+    PlannedEffect,
     body_integer,
     planned_offsets,
     suggest_name,
@@ -46,7 +47,7 @@ from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.kafka.connection import Caller
 from nebula.client.core.administration.admin import GROUP, TOPIC
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
-from nebula.cluster.config_units import plain_number
+from nebula.cluster.config_units import in_words, plain_number
 from nebula.cluster.configs import DEFINITIONS, BadConfig
 from nebula.errors.words import format_count, format_duration
 from nebula.wire.queue_restrictions import RESUME_CHANGES, pause_changes
@@ -120,19 +121,21 @@ class Actions:
         for unknown in sorted(body.keys() - known):
             if remedy := suggest_name(unknown, sorted(known - body.keys())):
                 raise BadRequest(f"{name} has no parameter {unknown!r}.", remedy)
-        execute = not body.get("preview")
+        execute, planned = not body.get("preview"), PlannedEffect(0, None)
         if execute and planned_offsets(body) is not None:
-            if not (await self._by_name[name](body, reader, False)).matches(cast(ActionBody, body["plan"])):
+            planned = PlannedEffect.of(plan := cast(ActionBody, body["plan"]))
+            if not (await self._by_name[name](body, reader, False)).matches(plan):
                 problem = "Nothing was changed, because the state is no longer that of the preview."
                 raise BadRequest(problem, "Check the new preview, and confirm it.", 412, "NEB-2406")
         outcome = await self._by_name[name](body, reader, execute)
-        changes = list(outcome.changes[:MAX_LISTED_CHANGES])
+        changes, shortfall = list(outcome.changes[:MAX_LISTED_CHANGES]), outcome.describe_shortfall(planned)
         return {
             "done": execute,
-            "text": outcome.text,
+            "text": f"{outcome.text} {shortfall}" if shortfall else outcome.text,
             "command": outcome.command,
             "changes": changes,
             "warning": outcome.warning,
+            "shortfall": shortfall,
             "plan": None if execute else outcome.plan(),
         }
 
@@ -302,7 +305,10 @@ def _config_outcome(
     """The outcome of a config change, with the values in effect before and after it."""
     words = [("--unset", key) if value is None else ("-c", f"{key}={value}") for key, value in configs.items()]
     command = shlex.join(["nebula", kind, "alter", name, *(word for pair in words for word in pair)])
-    changes = tuple[ChangedValue, ...]({"what": key, "from": before.get(key), "to": after.get(key)} for key in configs)
+    changes = tuple[ChangedValue, ...](
+        {"what": key, "from": old, "to": new, "means": [in_words(key, old), in_words(key, new)]}
+        for key, old, new in ((key, before.get(key), after.get(key)) for key in configs)
+    )
     past = "was" if len(configs) == 1 else "were"
     verb = past if execute else "would be"
     return ActionOutcome(f"{format_count(len(configs), 'config')} of {name} {verb} changed.", command, changes)

@@ -5,6 +5,7 @@ from itertools import chain
 from operator import attrgetter
 from typing import cast
 
+from nebula.broker.admin.raft import shown_health
 from nebula.broker.admin.responses.cluster import (
     ClusterHealth,
     DifferentSetting,
@@ -16,6 +17,7 @@ from nebula.broker.admin.responses.cluster import (
 from nebula.broker.health.monitoring.cluster_health import ClusterAssessment
 from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.health.monitoring.node_snapshot import per_s
+from nebula.broker.health.monitoring.partition_health import PartitionHealth
 from nebula.broker.health.monitoring.traffic_history import percentile_ms
 from nebula.broker.health.monitoring.verdict import (
     NodeAssessment,
@@ -30,6 +32,12 @@ class ClusterHandlers:
     def __init__(self, snapshot: ClusterSnapshot, health: ClusterAssessment) -> None:
         self._snapshot = snapshot
         self._health = health
+
+    def _leaderless(self) -> list[PartitionHealth]:
+        """The users' partitions that are shown without a leader, as they were assessed."""
+        totals = self._snapshot.totals
+        at_risk = chain(totals.offline.values(), totals.at_min_isr.values(), totals.without_redundancy.values())
+        return [each for each in at_risk if shown_health(self._snapshot, each).leader is None and not each.internal]
 
     def _node(self, assessment: NodeAssessment) -> NodeRow:
         name, up = assessment.name, assessment.state == "up"
@@ -57,7 +65,7 @@ class ClusterHandlers:
             "fast_path": node_snapshot.facts.get("fast_path") or None,
             "fast_path_disabled": node_snapshot.facts.get("fast_path_disabled"),
             "ready": gauges["ready"],
-            "leads": snapshot.totals.leads[name],
+            "leads": snapshot.totals.leads[name] - sum(each.leader == name for each in self._leaderless()),
             "replicas": len(node_snapshot.replicas) - len(node_snapshot.replicas.keys() & snapshot.internal()),
             "disk_used": assessment.disk_used,
             "disk_free_bytes": gauges["disk_free"],
@@ -110,6 +118,8 @@ class ClusterHandlers:
         assessments, snapshot = self._health.assess_nodes(), self._snapshot
         problems, lost = self._health.problems(), self._health.lost()
         states, rate = snapshot.totals.states, snapshot.rate()
+        offline = Counter(each.state for each in self._leaderless())
+        led = states - offline
         acks = [
             node_snapshot.histograms["ack"]
             for node_snapshot in snapshot.nodes.values()
@@ -126,9 +136,9 @@ class ClusterHandlers:
                     for name, topic in snapshot.state.topics.topics.items()
                     if name not in INTERNAL
                 ),
-                "leaderless": states["leaderless"],
-                "behind": states["behind"] + states["silent"],
-                "moving": states["moving"],
+                "leaderless": offline.total(),
+                "behind": led["behind"] + led["silent"],
+                "moving": led["moving"],
             },
             "rates": {
                 "published_per_s": per_s(rate, 0),

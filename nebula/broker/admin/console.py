@@ -30,11 +30,12 @@ from nebula.broker.admin.jobs.actions import JobActions
 from nebula.broker.admin.jobs.listing import JobLister
 from nebula.broker.admin.jobs.operations import job_operations
 from nebula.broker.admin.jobs.worker_orders import WorkerOrders
-from nebula.broker.admin.leader_calls import LeaderCalls, with_retries
+from nebula.broker.admin.jobs.worker_waits import WaitReporter
+from nebula.broker.admin.leader_calls import ELECTION_S, LeaderCalls, with_retries
 from nebula.broker.admin.live_streams import LiveStream, LiveStreams
 from nebula.broker.admin.merged_events import MergedEvents
 from nebula.broker.admin.node_actions import NodeRemoval
-from nebula.broker.admin.partition_search import PartitionSearcher
+from nebula.broker.admin.partition_search import NotHere, PartitionSearcher
 from nebula.broker.admin.path_handlers import MirrorStatuses, PathHandlers, ResponseBody
 from nebula.broker.admin.permissions import AclHandlers, needed
 from nebula.broker.admin.record_actions import RecordActions
@@ -78,7 +79,8 @@ from nebula.broker.settings import NodeSettings
 from nebula.broker.tiers.service import TierStatus
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.errors.client import ClientError
-from nebula.model import NebulaError, NodeName
+from nebula.errors.words import join_names
+from nebula.model import NebulaError, NodeName, Offset
 
 MAX_SEARCHES = 4
 EARLY_PATHS = frozenset(("cluster", "me", "stop", "nodes", "raft", "map", "events", "history", "timeline", "chaos"))
@@ -121,11 +123,10 @@ class Console(NodeService):
         :param past: returns this node's archive for a period."""
         self._cluster, self._identity, self._settings, self._authorizer = cluster, identity, settings, authorizer
         self._links, self._turns, self._clock, self._wall_ms = links, turns, turns.clock, wall_ms
-        self._tell, self._chaos, self._failures = tell, chaos, failures
+        self._tell, self._chaos, self._failures, self._schedules = tell, chaos, failures, schedules
         self._calls = calls = links.peer_calls
         self._searcher, self._readers, self._searches = searcher, readers, 0
         self.reader, self.prove = readers.reader, readers.prove
-        self._serve_reports(reporter, group_reports)
         read_event_archive.serve(calls, past)
         get_tier_status.serve(calls, lambda topic: tier_status(topic)["partitions"])
         self._events = events = MergedEvents()
@@ -134,6 +135,8 @@ class Console(NodeService):
         tiers = TierHandlers(self._snapshot, tier_url, lambda node, topic: calls.ask(node, get_tier_status, topic))
         self.clients = UserClients(relay, authorizer, self._clock, wall_ms)
         leader_calls = LeaderCalls(cluster, self._clock, kafka)
+        self._serve_peers(reporter, group_reports, leader_calls, hand_over)
+        acls = AclHandlers(self._snapshot, authorizer, self._clock, lambda to: calls.ask(to, list_used_acls), settings)
         self._path_handlers = PathHandlers(
             snapshot=self._snapshot,
             events=events,
@@ -144,7 +147,7 @@ class Console(NodeService):
             identity=identity,
             turns=turns,
             wall_ms=wall_ms,
-            permissions=AclHandlers(self._snapshot, authorizer, self._clock, lambda to: calls.ask(to, list_used_acls)),
+            permissions=acls,
             chaos=chaos,
             group_details=group_details,
             tiers=tiers,
@@ -152,20 +155,23 @@ class Console(NodeService):
             schedules=ScheduleHandlers(self._snapshot, schedules, settings.console_values),
             failures=FailureHandlers(failures, authorizer, settings.console_values),
             jobs=JobLister(cluster, leader_calls, authorizer, self._clock, settings.console_values),
+            workers=WaitReporter(cluster, leader_calls, self._clock),
             retention=retention,
         )
         self._streams = LiveStreams(events, self._answer)
         self._rounds = ReportRounds(self._snapshot, calls, self._clock, turns, events.add, self._update_streams)
-        run_console_request.serve(calls, leader_calls.here)
-        transfer_leaderships.serve(calls, hand_over)
-        self._actions, self._jobs = self._make_actions(leader_calls, group_details)
+        self._actions, self._jobs = self._make_actions(leader_calls, group_details, acls)
 
     async def _update_streams(self) -> bool:
         await self._events.settle_in_slices(self._turns.next)
         return await self._streams.send_updates()
 
-    def _serve_reports(self, reporter: NodeReporter, group_reports: GroupReports) -> None:
+    def _serve_peers(
+        self, reporter: NodeReporter, group_reports: GroupReports, leaders: LeaderCalls, hand_over: Callable[[], object]
+    ) -> None:
         calls = self._calls
+        run_console_request.serve(calls, leaders.here)
+        transfer_leaderships.serve(calls, hand_over)
         get_node_report.serve(calls, reporter.report)
         describe_group.serve(calls, group_reports.describe)
         describe_group_now.serve(calls, group_reports.describe_now)
@@ -174,9 +180,11 @@ class Console(NodeService):
         WorkerOrders(self._clock, calls)
         list_used_acls.serve(calls, lambda: needed(self._authorizer))
 
-    def _make_actions(self, calls: LeaderCalls, group_details: GroupDetails) -> tuple[Actions, JobActions]:
+    def _make_actions(
+        self, calls: LeaderCalls, group_details: GroupDetails, acls: AclHandlers
+    ) -> tuple[Actions, JobActions]:
         snapshot, clients, check = self._snapshot, self.clients, self._readers.check
-        records = RecordActions(snapshot, clients, check)
+        records = RecordActions(snapshot, clients, check, self._schedules, self._wall_ms)
         jobs = JobActions(
             cluster=self._cluster,
             calls=calls,
@@ -193,7 +201,7 @@ class Console(NodeService):
             jobs=jobs,
             group_details=group_details,
             mover=NodeRemoval(snapshot, clients, self._hand_over, check),
-            granter=Granter(snapshot, clients, check),
+            granter=Granter(snapshot, clients, check, acls.explain_no_effect),
             check=check,
             chaos=self._chaos,
         )
@@ -305,19 +313,29 @@ class Console(NodeService):
                 f"{self._searches} searches are already running.", "Wait for one to finish, or stop one.", 503
             )
 
-        def find_replica(index: int) -> NodeName:
+        def leader_of(index: int) -> NodeName | None:
+            return self._cluster.live_leader(topic.partitions[index].group)[0]
+
+        def find_replica(index: int, end: Offset | None) -> NodeName:
             self._readers.check(
                 reader, Operation.READ, Resource.TOPIC, name
             )  # a live search may outlast the permission
-            here = self._searcher.has(name, index)
-            leader = None if here else self._cluster.live_leader(topic.partitions[index].group)[0]
-            return leader or self._cluster.me.node
+            if end is not None and self._searcher.has(name, index, end):
+                return self._cluster.me.node
+            if (leader := leader_of(index)) is None:
+                hosts = join_names(sorted(topic.partitions[index].hosts))
+                raise NotHere(f"{name}-{index} has no leader. Its replicas are on {hosts}")
+            return leader
 
-        return self._counted(Search(name, self._calls, find_replica, self._turns, search_request).lines())
+        lines = Search(name, self._calls, find_replica, self._turns, search_request).lines()
+        return self._counted(lines, lambda: all(map(leader_of, search_request.partitions)))
 
-    async def _counted(self, lines: AsyncIterator[SearchLine]) -> AsyncIterator[SearchLine]:
+    async def _counted(
+        self, lines: AsyncIterator[SearchLine], has_leaders: Callable[[], bool]
+    ) -> AsyncIterator[SearchLine]:
         self._searches += 1
         try:
+            await self._cluster.wait_until(has_leaders, ELECTION_S)  # the topic may be new
             async for line in lines:
                 yield line
         finally:
@@ -354,7 +372,8 @@ class Console(NodeService):
         if response["done"]:
             self._rounds.invalidate()
             who = "" if reader.principal == ANONYMOUS else f"{reader.principal.removeprefix('User:')}: "
-            self._tell(name, f"{who}{response['text']}")
+            effect = response["text"].removesuffix(f" {response['shortfall']}")  # which may quote the user's plan
+            self._tell(name, f"{who}{effect}")
         return response
 
     def operations(self) -> Iterator[AdminOperation]:

@@ -208,10 +208,13 @@ class ConsoleUsers:
         """Whether the reader may see any resource of this type, existing or not."""
         return self._authorizer.somewhere(reader, Operation.DESCRIBE, resource)
 
+    def sees_every(self, reader: Caller, resource: Resource) -> bool:
+        """Whether the reader may see every resource of this type, existing or not."""
+        return self._authorizer.everywhere(reader, Operation.DESCRIBE, resource)
+
     def sees_all(self, reader: Caller) -> bool:
         """Whether no topic or group is hidden from the reader, not even a deleted one."""
-        everywhere = self._authorizer.everywhere
-        return all(everywhere(reader, Operation.DESCRIBE, each) for each in (Resource.TOPIC, Resource.GROUP))
+        return self.sees_every(reader, Resource.TOPIC) and self.sees_every(reader, Resource.GROUP)
 
     def sees_event(self, reader: Caller, event: Event | None) -> bool:
         """Whether the reader may know of all that an event names. The text of an action may name anything."""

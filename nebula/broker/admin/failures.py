@@ -23,6 +23,7 @@ from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.cleaning import RetentionConfig
 from nebula.cluster.topics import Topic
+from nebula.errors.words import format_count
 from nebula.records.job_selection import error_filter
 
 MAX_ERRORS = 20
@@ -82,23 +83,27 @@ class FailureHandlers:
         else:
             scheduled = None if queue["uncounted"] else await self._counts.scheduled_retries(name)
             retries = None if scheduled is None else scheduled + queue["delayed"]
+        stored = await self._counts.retry_errors(name) if retries != 0 and self._shows_values else []
+        if stored and queue is not None and retries is not None:  # from one moment, so that the rows add up
+            retries = sum(each.retries for each in stored) + queue["delayed"]
+        errors = _errors(each for each in letters.counts if self._shows_values and each.topic in readable)
+        retry_errors = sum_errors(
+            JobError(state="retrying", error=error, filter=error_filter(pattern, error), jobs=jobs, due=0)
+            for topic, pattern, jobs, error in stored
+            if not (topic or error) or self._may(reader, Operation.READ, Resource.TOPIC, topic)
+        )
+        dead = sum(each.letters for each in letters.counts)
+        unlisted_retries = (retries or 0) - sum(row["jobs"] for row in retry_errors)
         response["failures"] = {
-            "dead_letters": sum(each.letters for each in letters.counts),
+            "dead_letters": dead,
             "uncounted": letters.uncounted,
             "topics": topics,
-            "errors": _errors(each for each in letters.counts if self._shows_values and each.topic in readable),
+            "errors": errors,
+            "errors_incomplete": _describe_unlisted(dead - sum(row["letters"] for row in errors), "dead letter"),
             "waiting_retries": retries,
-            "retry_errors": await self._retry_errors(name, reader) if retries != 0 and self._shows_values else [],
+            "retry_errors": retry_errors,
+            "retry_errors_incomplete": _describe_unlisted(unlisted_retries, "retrying job"),
         }
-
-    async def _retry_errors(self, group: str, reader: Caller) -> list[JobError]:
-        rows: dict[str, JobError] = {}
-        for topic, pattern, retries, error in await self._counts.retry_errors(group):
-            if not (topic or error) or self._may(reader, Operation.READ, Resource.TOPIC, topic):
-                wanted = error_filter(pattern, error)
-                row = rows.setdefault(wanted, {"state": "retrying", "error": error, "filter": wanted, "jobs": 0})
-                row["jobs"] += retries
-        return sorted(rows.values(), key=lambda row: (-row["jobs"], row["filter"]))[:MAX_ERRORS]
 
     def _sees(self, reader: Caller, topic: str) -> bool:
         return self._may(reader, Operation.DESCRIBE, Resource.TOPIC, topic)
@@ -116,20 +121,50 @@ async def require_coordinator(counts: FailureCounts, group: str) -> None:
         raise BadRequest(f"The coordinator of the group {group!r} is unavailable.", "Try again in a few seconds.", 503)
 
 
+def sum_errors(rows: Iterable[JobError]) -> list[JobError]:
+    """Add up the rows of one state. The most frequent errors keep a row each, and a last one has all others."""
+    rows, sums = list(rows), dict[str, JobError]()
+    listed = _most_frequent((row["filter"], row["jobs"]) for row in rows)
+    for row in rows:
+        error, wanted = (row["error"], row["filter"]) if row["filter"] in listed else ("", "")
+        total = sums.setdefault(wanted, JobError(state=row["state"], error=error, filter=wanted, jobs=0, due=0))
+        total["jobs"] += row["jobs"]
+        total["due"] += row["due"]
+    return sorted(sums.values(), key=lambda row: (not row["filter"], -row["jobs"], row["filter"]))
+
+
 def _errors(counts: Iterable[LetterCount]) -> list[DeadLetterError]:
-    """Add up the partitions' counts, and return the most frequent errors."""
+    """Like `sum_errors`, for the letters of each topic."""
+    by_age = [(each, error_filter(each.pattern, each.error)) for each in sorted(counts, key=lambda at: at.newest_ms)]
+    listed = _most_frequent((wanted, each.letters) for each, wanted in by_age)
     rows: dict[tuple[str, str], DeadLetterError] = {}
-    for each in sorted(counts, key=lambda each: each.newest_ms):
-        earlier = rows.get((each.topic, each.pattern))
-        rows[each.topic, each.pattern] = {
+    for each, wanted in by_age:
+        pattern, error = (each.pattern, each.error) if wanted in listed else ("", "")
+        earlier = rows.get((each.topic, pattern))
+        rows[each.topic, pattern] = {
             "topic": each.topic,
-            "pattern": each.pattern,
-            "error": each.error,
-            "filter": error_filter(each.pattern, each.error),
+            "pattern": pattern,
+            "error": error,
+            "filter": pattern and wanted,
             "letters": each.letters + (earlier["letters"] if earlier else 0),
             "newest_ms": each.newest_ms,
         }
-    return sorted(rows.values(), key=lambda row: (-row["letters"], row["topic"], row["pattern"]))[:MAX_ERRORS]
+    return sorted(rows.values(), key=lambda row: (not row["pattern"], -row["letters"], row["topic"], row["pattern"]))
+
+
+def _most_frequent(counts: Iterable[tuple[str, int]]) -> set[str]:
+    """The filters that get rows of their own. A count without a filter mixes several errors."""
+    sums = Counter[str]()
+    for wanted, count in sorted(counts):
+        sums[wanted] += count
+    del sums[""]
+    return {wanted for wanted, _count in sums.most_common(MAX_ERRORS)}
+
+
+def _describe_unlisted(count: int, noun: str) -> str | None:
+    if count <= 0:
+        return None
+    return f"The errors of {format_count(count, noun)} are not listed: they are unknown, or you may not read them here."
 
 
 def _expiring(topic: Topic) -> ExpiringTopic | None:

@@ -8,6 +8,7 @@ from nebula.broker.admin.plans import plan_reset, run_plan
 from nebula.broker.admin.responses.changes import ChangedValue
 from nebula.broker.admin.tables import ActionBody, ActionOutcome, BadRequest, body_integer, planned_offsets
 from nebula.client.core.administration.groups import GroupReset
+from nebula.client.core.administration.jobs import describe_blocking_transaction
 from nebula.client.core.administration.record_counts import find_records
 from nebula.client.core.client import Core
 from nebula.cluster.topics import Topic
@@ -66,7 +67,8 @@ async def _after_next_record(core: Core, group: str, tp: TopicPartition, deadlin
     offset = 0 if committed is None else committed.offset
     runs = (await find_records(core.cluster, {tp: range(offset, MAX_OFFSET)}, deadline, 1))[tp].runs
     if not runs:
-        raise BadRequest(f"No record to skip was found in {tp}.", "Choose an offset instead.", 409)
+        remedy = await describe_blocking_transaction(core.cluster, tp, deadline) or "Choose an offset instead."
+        raise BadRequest(f"No record to skip was found in {tp}.", remedy, 409)
     return runs[0].start + 1
 
 

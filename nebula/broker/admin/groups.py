@@ -68,6 +68,7 @@ class GroupDetails:
             "paused": restrictions.paused,
             "paused_until_ms": restrictions.paused_until_ms,
             "limits": restrictions.describe_limits(),
+            "fair": restrictions.is_fair,
         }
 
     def configs(self, group: str, protocol: str) -> list[ConfigRow]:
@@ -225,6 +226,7 @@ class GroupHandlers:
             "queue": await self._details.queue(name, report["partitions"]) if protocol == "share" else None,
             "restrictions": self._details.restrictions(name) if protocol == "share" else None,
             "failures": None,
+            "waiting": None,
         }
 
 

@@ -6,9 +6,10 @@ from typing import Any
 from twisted.internet.defer import Deferred, TimeoutError, maybeDeferred
 
 from nebula import wire
-from nebula.broker.admin.calls import run_console_request
+from nebula.broker.admin.calls import JobPart, JobQuery, read_jobs, run_console_request
 from nebula.broker.admin.console_users import http_caller
 from nebula.broker.admin.partition_search import NotHere
+from nebula.broker.admin.responses.jobs import JobRow
 from nebula.broker.admin.tables import BadRequest
 from nebula.broker.admin.user_clients import refusal_of
 from nebula.broker.calls.errors import PeerGone
@@ -28,6 +29,8 @@ from nebula.records.letters import resend_group
 
 OFFSET_FETCH_VERSION = 5
 ELECTION_S = 2.0
+MAX_READ_CALLS = 10
+"""The calls for the jobs of one part. Each reads for a limited time."""
 
 
 class LeaderCalls:
@@ -93,6 +96,22 @@ class LeaderCalls:
             return row["committed_offset"], row["metadata"] or ""
 
         return await with_retries(self._reactor, attempt)
+
+    async def jobs(self, query: JobQuery, part: JobPart, limit: int) -> tuple[list[JobRow], bool]:
+        """Up to `limit` jobs of a part, and whether these are all. :raises NebulaError: they cannot be read."""
+        raft_group, rows, start = await self.led_group(part.topic, part.partition), list[JobRow](), 0
+        for _ in range(MAX_READ_CALLS):
+            try:
+                found, after = await self._cluster.ask_leader(
+                    raft_group, read_jobs, query, part, start, limit - len(rows)
+                )
+            except NotHere as error:
+                raise LeaderMoving(f"The jobs of {query.group} cannot be read: {error}.") from error
+            rows += found
+            if after is None or len(rows) >= limit:
+                return rows, after is None
+            start = after
+        return rows, False
 
     async def group(self, name: str, current: bool = False) -> DetailedGroupReport | None:
         """Fetch a group's description from its coordinator. With `current`, the coordinator measures the lag now."""

@@ -81,11 +81,20 @@ class NodeRemoval:
         changes = tuple[ChangedValue, ...](
             {"what": str(tp), "from": listed(placement[tp]), "to": listed(to)} for tp, to in moves.items()
         )
-        count = format_count(len(moves), "replica")
+        reduced = [len(to) for tp, to in moves.items() if len(to) < len(placement[tp])]
+        moved = format_count(len(moves) - len(reduced), "replica")
+        sentence, warning = f"{moved} {'move' if execute else 'would move'} from {name} to other nodes.", None
+        if reduced:
+            sentence += f" {format_count(len(reduced), 'replica')} {'will' if execute else 'would'} be deleted."
+            warning = (
+                f"This lowers the replication factor of {format_count(len(reduced), 'partition')}, to as few as "
+                f"{format_count(min(reduced), 'replica')}. They then tolerate fewer failures."
+            )
         return ActionOutcome(
-            f"{count} {'move' if execute else 'would move'} from {name} to other nodes.",
+            sentence,
             f"nebula members drain {name}{' --fewer' if body.get('fewer') else ''}",
             changes,
+            warning,
         )
 
     async def remove(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:

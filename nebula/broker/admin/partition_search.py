@@ -100,10 +100,10 @@ class PartitionSearcher:
         self._hide = hide
         self._decoders: dict[str, Decoder] | None = None
 
-    def has(self, topic: str, partition: int) -> bool:
-        """Whether this node can search the partition locally."""
+    def has(self, topic: str, partition: int, end: Offset) -> bool:
+        """Whether this node can search the partition locally, up to an offset. A follower learns of commits later."""
         replica = self._replicas.by_name.get(TopicPartition(topic, partition))
-        if replica is None or replica.stopped:
+        if replica is None or replica.stopped or replica.high_watermark < end:
             return False
         return replica.leads or (replica.leader is not None and not replica.has_cold_records)
 
@@ -365,11 +365,19 @@ def _compile_test(text: str) -> FieldTest | None:
     part, field = text.encode(), FIELD.fullmatch(text)
     if field is None:
         return lambda data: data is not None and part in data
-    path, value = field.groups()
-    find_value = re.compile(b"|".join(_spellings(value))).search
+    readings = {(field[1], field[2]), (_bare(field[1]), _bare(field[2]))}
+    find_value = re.compile(b"|".join({each for _path, value in readings for each in _spellings(value)})).search
     return lambda data: (
-        data is not None and find_value(data) is not None and (part in data or _has_json_field(data, path, value))
+        data is not None
+        and find_value(data) is not None
+        and (part in data or any(_has_json_field(data, path, value) for path, value in readings))
     )
+
+
+def _bare(text: str) -> str:
+    """A field's name or value without the spaces and the quotation marks around it, as in `status = "failed"`."""
+    text = text.strip()
+    return text[1:-1] if len(text) > 1 and text[0] == text[-1] and text[0] in "\"'" else text
 
 
 def _spellings(value: str) -> Iterator[bytes]:
@@ -425,5 +433,5 @@ def _needles(text: str) -> tuple[bytes, ...]:
     """Bytes of which every match of a condition contains one: of a field, its last name or an escape in it."""
     if (field := FIELD.fullmatch(text)) is None:
         return (text.removeprefix("=").encode(),)
-    name = field[1].rpartition(".")[2]
+    name = _bare(field[1]).rpartition(".")[2]
     return name.encode(), b"\\u" if name.isprintable() and not {*name} & {*'/"\\'} else b"\\"

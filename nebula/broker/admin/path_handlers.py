@@ -21,6 +21,7 @@ from nebula.broker.admin.event_archive import ArchivedPeriod
 from nebula.broker.admin.failures import FailureHandlers
 from nebula.broker.admin.groups import GroupDetails, GroupHandlers
 from nebula.broker.admin.jobs.listing import JobLister
+from nebula.broker.admin.jobs.worker_waits import WaitReporter
 from nebula.broker.admin.merged_events import MergedEvents, recent_changes
 from nebula.broker.admin.permissions import AclHandlers
 from nebula.broker.admin.raft import DIGITS, LETTERS, NOBODY, SEVERAL, UNHEARD, RaftHandlers
@@ -98,12 +99,13 @@ class PathHandlers:
         schedules: ScheduleHandlers,
         failures: FailureHandlers,
         jobs: JobLister,
+        workers: WaitReporter,
         retention: RetentionPreview,
     ) -> None:
         """`permissions_of` returns a reader's permissions, and `me` also the details of the connection."""
         self._snapshot, self._events, self._jobs, self._turns = snapshot, events, jobs, turns
         self._permissions_of, self._readers, self._retention = permissions_of, readers, retention
-        self._identity, self._wall_ms, self._failures = identity, wall_ms, failures
+        self._identity, self._wall_ms, self._failures, self._workers = identity, wall_ms, failures, workers
         calls = links.peer_calls
         self._groups = GroupHandlers(
             snapshot, lambda node, call, name: _within_page_time(turns, calls.ask(node, call, name)), group_details
@@ -185,7 +187,15 @@ class PathHandlers:
         return {"entries": [each.as_stream_event for each in later if self._readers.sees_event(reader, each.event)]}
 
     async def _topic_rows(self, query: Query, reader: Caller) -> TopicsResponse:
-        return await self._topics.rows(query, self._topic_filter(reader), Pace(self._turns))
+        response = await self._topics.rows(query, self._topic_filter(reader), Pace(self._turns))
+        for row in response["rows"] if self._missing_groups(reader) else ():
+            row["groups"] = row["groups"] or None
+        return response
+
+    def _missing_groups(self, reader: Caller) -> str | None:
+        """Why there may be more groups than this reader is shown; None if there are none."""
+        hidden = None if self._readers.sees_every(reader, Resource.GROUP) else "You may not describe every group."
+        return self._groups.incomplete() or hidden
 
     async def _topic(self, name: str, _query: Query, reader: Caller) -> TopicResponse:
         """A topic, with those of its groups that the reader may know of."""
@@ -193,7 +203,9 @@ class PathHandlers:
         response["groups"] = [
             row for row in response["groups"] if self._readers.sees(reader, Resource.GROUP, row["group"])
         ]
+        response["groups_incomplete"] = self._missing_groups(reader)
         response["configs"] = self._readers.visible_configs(reader, Resource.TOPIC, name, response["configs"])
+        response["id_window"] = response["id_window"] if response["configs"] else None
         topic = self._snapshot.state.topics.topics.get(name)
         is_open = topic is not None and not topic.copies_offsets
         is_permitted = self._permissions_of(reader)["writes"] and self._readers.writes(reader, name)
@@ -226,6 +238,8 @@ class PathHandlers:
         response = await self._group(name, query, reader)
         if (queue := response["queue"]) is not None:
             queue["ready_is_exact"] = await self._jobs.count_ready(response, reader) is not None
+        else:
+            response["waiting"] = await self._workers.describe_waits(response, reader)
         return response
 
     async def _job_page(self, name: str, query: Query, reader: Caller) -> JobsResponse:
@@ -247,7 +261,7 @@ class PathHandlers:
             **self._cluster.cluster(),
             "history": sum_traffic(node_snapshot.traffic_samples for node_snapshot in snapshot.nodes.values()),
             "worst_lag": self._groups.worst(partial(self._readers.sees, reader, Resource.GROUP)),
-            "groups_incomplete": self._groups.incomplete() or self._groups.unmeasured(),
+            "groups_incomplete": self._missing_groups(reader) or self._groups.unmeasured(),
             "lately": self._events.recent_changes() if sees_all else recent_changes(self._visible_events(reader)),
             "console": self._permissions_of(reader),
         }

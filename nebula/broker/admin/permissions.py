@@ -22,10 +22,13 @@ from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.process.clock import Clock
 from nebula.broker.process.turns import Pace
-from nebula.broker.security.clients.authorizer import Authorizer
+from nebula.broker.security.clients.authorizer import OPERATIONS, Authorizer
+from nebula.broker.settings import NodeSettings
 from nebula.cluster.access.acls import (
     ANYBODY,
     CLUSTER_NAME,
+    EVERY,
+    AccessDecision,
     Operation,
     Pattern,
     Requester,
@@ -35,7 +38,7 @@ from nebula.cluster.access.acls import (
     explain_decision,
 )
 from nebula.cluster.access.quotas import USER, Entity
-from nebula.errors.permissions import KINDS, user_name
+from nebula.errors.permissions import KINDS, describe_resource, user_name
 from nebula.model import NebulaError, NodeName
 
 USAGE_CACHE_S = 5.0
@@ -43,6 +46,12 @@ USAGE_CACHE_S = 5.0
 MAX_REPORTED_RULES = 5_000
 """The maximum number of used ACLs that a node reports. If it has more, the unused ones are unknown."""
 MAX_LISTED_QUOTAS = 100
+OTHER_OPERATIONS = {
+    Resource.TRANSACTIONAL_ID: (Operation.WRITE, Operation.DESCRIBE, Operation.TWO_PHASE_COMMIT),
+    Resource.USER: (Operation.CREATE_TOKENS, Operation.DESCRIBE_TOKENS),
+    Resource.DELEGATION_TOKEN: (Operation.DESCRIBE,),
+}
+"""The operations on the kinds of resource that `OPERATIONS` lacks."""
 AskUsedRules = Callable[[NodeName], Awaitable[list[Rule] | None]]
 """Asks a node which rules decided something there since it started; None if they are too many."""
 
@@ -108,10 +117,20 @@ def needed(authorizer: Authorizer) -> list[Rule] | None:
 class AclHandlers:
     """The handlers for ACLs and users, which use this node's copy of the ACLs."""
 
-    def __init__(self, snapshot: ClusterSnapshot, authorizer: Authorizer, reactor: Clock, used: AskUsedRules) -> None:
+    def __init__(
+        self,
+        snapshot: ClusterSnapshot,
+        authorizer: Authorizer,
+        reactor: Clock,
+        used: AskUsedRules,
+        settings: NodeSettings,
+    ) -> None:
         self._snapshot = snapshot
         self._authorizer, self._reactor = authorizer, reactor
         self._used = used
+        methods = ["certificate"] * bool(settings.client_ca) + ["OAuth token"] * bool(settings.oauth_keys)
+        self._external_methods = " or ".join(methods) or None
+        """The ways to authenticate for which the cluster stores no user."""
         self._cached_usage: tuple[set[Rule], float | None] = set(), None
         self._asked_at = float("-inf")
 
@@ -123,6 +142,8 @@ class AclHandlers:
             {**row_of(rule), "used": True if rule in used else None if since is None else False}
             async for rule in pace.through(rules, 10)
         ]
+        if user := query_text(query, "user"):
+            rows = [row for row in rows if row["user"] == user]
         if query_text(query, "unused"):
             rows = [row for row in rows if row["used"] is False]
         numbers, rows = table(rows, "right", query)
@@ -165,6 +186,7 @@ class AclHandlers:
             {
                 "user": user_name(principal),
                 "password": user_name(principal) in access.users.credentials,
+                "authentication": self._authentication(principal),
                 "super": principal in self._authorizer.super_users,
                 "rights": count,
                 "quotas": limits.get(((USER, user_name(principal)),), {}) if quotas else None,
@@ -183,6 +205,27 @@ class AclHandlers:
             "other_quotas": others[:MAX_LISTED_QUOTAS],
         }
 
+    def _authentication(self, principal: str) -> str | None:
+        """How a principal can authenticate; None if nobody can as this one."""
+        if not principal.startswith("User:"):
+            return None
+        has_password = user_name(principal) in self._snapshot.state.access.users.credentials
+        return "password" if has_password else self._external_methods
+
+    def explain_no_effect(self, rule: Rule) -> str | None:
+        """Say why an ACL would not do what it seems to; None if no reason is known."""
+        name, reasons = user_name(rule.principal), []
+        if not rule.principal.startswith("User:"):
+            reasons.append(f"{name} is no user: write the name alone, or after User: with a capital U.")
+        elif rule.principal in self._authorizer.super_users:
+            reasons.append(f"{name} is a super user, to whom no ACL applies.")
+        elif rule.principal != ANYBODY and self._authentication(rule.principal) is None:
+            hint = suggest_name(name, self._snapshot.state.access.users.credentials)
+            reasons.append(f"There is no user {name}. {hint or 'The ACL applies once that user is added.'}")
+        if EVERY in rule.name and (rule.name != EVERY or rule.pattern is Pattern.PREFIXED):
+            reasons.append(f"The * in {rule.name} is no wildcard. Use * alone for all names, or a prefix without it.")
+        return " ".join(reasons) or None
+
     def may(self, query: Query) -> AccessCheckResponse:
         """Check whether a user may perform an operation, and which ACL decides that."""
         name, host = query_text(query, "user"), plain_if_address(query_text(query, "host"))
@@ -197,8 +240,25 @@ class AclHandlers:
                 "other_hosts": [],
                 "command": None,
             }
-        verdict = self._authorizer.verdict(Requester(principal, host), operation, resource, resource_name)
-        if verdict.rule is not None:
+
+        def decide(address: str) -> tuple[AccessDecision, list[str], list[str]]:
+            """The decision, and the allowed and the other ones of the operations that `all` stands for."""
+            parts = (OPERATIONS | OTHER_OPERATIONS)[resource] if operation is Operation.ALL else [operation]
+            verdicts = {
+                words(each.name): self._authorizer.verdict(Requester(principal, address), each, resource, resource_name)
+                for each in parts
+            }
+            allowed = [each for each, found in verdicts.items() if found.allowed]
+            denied = [each for each in verdicts if each not in allowed]
+            return verdicts[(denied or allowed)[0]], allowed, denied
+
+        verdict, allowed, denied = decide(host)
+        text = explain_decision(user_name(principal), operation, resource, resource_name, verdict)
+        if allowed and denied:
+            subject = describe_resource(resource.name, resource_name)
+            text = f"{user_name(principal)} may not perform every operation on {subject}"
+            why = f"Allowed: {', '.join(allowed)}. Not allowed: {', '.join(denied)}."
+        elif verdict.rule is not None:
             why = f"The deciding ACL: {describe_rule(verdict.rule)}."
         else:
             why = f"{user_name(principal)} is a super user." if verdict.allowed else "No ACL allows it."
@@ -206,15 +266,14 @@ class AclHandlers:
         other_hosts = [
             each
             for each in sorted({rule.host for rule in rules if rule.principal in (principal, ANYBODY)})
-            if self._authorizer.verdict(Requester(principal, each), operation, resource, resource_name).allowed
-            != verdict.allowed
+            if decide(each)[0].allowed != verdict.allowed
         ]
         if other_hosts:
             why += f" From {', '.join(other_hosts)}, it is {'denied' if verdict.allowed else 'allowed'}."
         command = ["nebula", "acl", "check", user_name(principal), words(operation.name), words(resource.name)]
         return {
             "allowed": verdict.allowed,
-            "text": f"{explain_decision(user_name(principal), operation, resource, resource_name, verdict)}.",
+            "text": f"{text}.",
             "why": why,
             "rule": None if verdict.rule is None else row_of(verdict.rule),
             "other_hosts": other_hosts,

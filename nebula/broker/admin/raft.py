@@ -23,6 +23,7 @@ from nebula.broker.health.monitoring.types import PartitionState
 from nebula.broker.process.turns import Pace
 from nebula.cluster.topics import INTERNAL
 from nebula.model import NodeName
+from nebula.raft.leader import majority_of
 
 LETTERS: dict[PartitionState, str] = {
     "ok": "+",
@@ -53,7 +54,7 @@ class RaftHandlers:
         topics: dict[str, TopicLetters] = {}
         async for name, topic in pace.through(sorted(snapshot.state.topics.topics.items()), 6):
             if (name not in INTERNAL or query_text(query, "internal")) and may_see(name):
-                pairs = [letters(health, numbers) for health in snapshot.of_topic(topic)]
+                pairs = [letters(shown_health(snapshot, health), numbers) for health in snapshot.of_topic(topic)]
                 topics[name] = {
                     "leaders": "".join(leader for leader, _ in pairs),
                     "states": "".join(state for _, state in pairs),
@@ -92,7 +93,7 @@ class RaftHandlers:
         return {**numbers, "rows": [self._details(row) for row in rows], "links": self._links()}
 
     def _summary(self, health: PartitionHealth) -> PartitionRow:
-        expected = health.expected
+        expected, health = health.expected, shown_health(self._snapshot, health)
         topic = self._snapshot.state.topics.topics.get(expected.topic or "")
         return {
             "name": expected.name,
@@ -108,7 +109,7 @@ class RaftHandlers:
         }
 
     def _details(self, row: PartitionRow) -> PartitionDetails:
-        health = self._snapshot.health[row["group"]]
+        health = shown_health(self._snapshot, self._snapshot.health[row["group"]])
         leaders: list[LeaderClaim] = [{"node": name, "term": term} for name, term in health.claims]
         return {**row, "leaders": leaders, "replicas": self._replicas(health), "in_sync": sorted(health.isr)}
 
@@ -153,6 +154,17 @@ class RaftHandlers:
 
 def _report(row: ReplicaRow) -> ReplicaReport:
     return {"role": row.role, "follows": row.follows or None, "term": row.term, "end": row.end, "commit": row.commit}
+
+
+def shown_health(snapshot: ClusterSnapshot, health: PartitionHealth) -> PartitionHealth:
+    """A partition's health as pages show it. An idle leader does not notice that it has lost its quorum."""
+    if not health.claims or health.spare >= 0:
+        return health
+    if sum(name in snapshot.reporting or snapshot.reached(name) for name in health.involved) >= majority_of(
+        health.voters
+    ):
+        return health
+    return health._replace(state="leaderless", leader=None, claims=(), isr=frozenset())
 
 
 def letters(health: PartitionHealth, nodes: Mapping[NodeName, int]) -> tuple[str, str]:

@@ -15,12 +15,14 @@ from nebula.broker.admin.topics import existing_topic
 from nebula.broker.admin.user_clients import TIMEOUT_S, UserClients
 from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.kafka.connection import Caller
+from nebula.broker.schedules.service import MAX_LISTED, Schedules
 from nebula.client.core.client import Core
 from nebula.client.core.jobs.resending import Resend, Resent
 from nebula.client.core.producing.batches import Published
 from nebula.cluster.access.acls import Filter, Operation, Pattern, Resource
 from nebula.cluster.topics import Topic
-from nebula.errors.words import format_count
+from nebula.errors.words import format_count, printable
+from nebula.model import NebulaError
 from nebula.records.job_selection import ALL_JOBS, JobSelection
 from nebula.records.letters import (
     TopicRule,
@@ -54,6 +56,8 @@ class RecordActions:
     _snapshot: ClusterSnapshot
     _clients: UserClients
     _check: Callable[[Caller, Operation, Resource, str], None]
+    _schedules: Schedules
+    _wall_ms: Callable[[], int]
 
     def _topic(self, name: str, reader: Caller, operation: Operation) -> Topic:
         self._check(reader, operation, Resource.TOPIC, name)
@@ -86,16 +90,42 @@ class RecordActions:
         return await self._clients.run(reader, run)
 
     async def cancel_schedule(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
-        topic, schedule_id = text(body, "topic"), text(body, "id")
+        topic, schedule_id = text(body, "topic"), _parameter(body, "id")
+        if schedule_id is None:
+            raise BadRequest("id is missing.", "It must be the ID of a schedule.")
         self._check(reader, Operation.WRITE, Resource.TOPIC, topic)
         name = existing_topic(schedule_topic(topic), self._snapshot).name
+        shown, due_ms = printable(schedule_id), await self._find_deliveries(topic, schedule_id, reader)
         if execute:
-            await self._publish(OutgoingRecord(name, schedule_id.encode(), None, (), 0), reader)
-        return ActionOutcome(
-            f"The schedule {schedule_id} {'was' if execute else 'would be'} cancelled, if it is still pending.",
-            shlex.join(["nebula", "schedule", "cancel", topic, schedule_id]),
+            await self._publish(OutgoingRecord(name, schedule_id, None, (), 0), reader)
+        outcome = ActionOutcome(
+            f"The schedule {shown} {'was' if execute else 'would be'} cancelled.",
+            shlex.join(["nebula", "schedule", "cancel", topic, shown]),
             warning="This discards its record. If it recurs, there are no further occurrences.",
         )
+        if due_ms is None:
+            return outcome._replace(text=f"{outcome.text[:-1]}, if it is still pending.")
+        if not due_ms:
+            late = f"The schedule {shown} is not pending: it was already delivered or cancelled, or never existed."
+            return outcome._replace(text=late, warning=None, affected=0)
+        is_late = execute and due_ms[0] <= self._wall_ms()
+        caveat = "It was due, so its record may have been delivered just before." if is_late else None
+        return outcome._replace(affected=1, caveat=caveat)
+
+    async def _find_deliveries(self, topic: str, schedule_id: bytes, reader: Caller) -> list[int] | None:
+        """The due time of the pending schedule with this ID, or no time. None if this user cannot find that out."""
+        try:
+            self._check(reader, Operation.READ, Resource.TOPIC, topic)
+            is_text = schedule_id.decode(errors="replace").encode() == schedule_id  # only text can be looked up
+            status = await self._schedules.status(topic, 0 if is_text else MAX_LISTED, reader)
+            if status["pending"] is None:
+                return None
+            if is_text:
+                return [row["due_ms"] for row in await self._schedules.find(topic, schedule_id.decode(), reader)]
+        except NebulaError:
+            return None
+        rows = [row for row in status["next"] if row["id"] == schedule_id.decode(errors="backslashreplace")]
+        return [row["due_ms"] for row in rows] if rows or status["pending"] == len(status["next"]) else None
 
     async def resend(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         group = None if body.get("group") is None else text(body, "group")
@@ -131,14 +161,14 @@ class RecordActions:
             sentences.append(f"There are no {'dead' if jobs == ALL_JOBS else 'such dead'} letters to send back.")
         if left:
             sentences.append(f"Skipped: {format_count(left, 'record')} whose original is unknown or gone.")
-        if has_more:
-            sentences.append("More are waiting: repeat this action for the next ones.")
         warning = "Every group that reads the original topic receives these records again."
         return ActionOutcome(
             " ".join(sentences),
             warning=warning if sent and all_groups else None,
             offsets=offsets,
             identity=[sorted(sent.items()), left],
+            affected=sent.total(),
+            caveat="More are waiting: repeat this action for the next ones." if has_more else None,
         )
 
     async def _rules(self, topic: str) -> list[TopicRule]:

@@ -21,7 +21,9 @@ class ScheduleHandlers:
         self._shows_values = shows_values
 
     async def rows(self, query: Query, reader: Caller) -> SchedulesResponse:
-        numbers, rows = table(await self._schedules.statuses(reader), "topic", query)
+        """The topics with schedules. A queue's retries are schedules too, but its own page shows them."""
+        statuses, topics = await self._schedules.statuses(reader), self._snapshot.state.topics
+        numbers, rows = table((row for row in statuses if topics.retry_owner(row["topic"]) is None), "topic", query)
         return {**numbers, "rows": rows}
 
     async def one(self, name: str, query: Query, reader: Caller) -> TopicSchedulesResponse:
@@ -32,7 +34,9 @@ class ScheduleHandlers:
             status = await self._schedules.status(name, count, reader, is_recurring)
         except UnknownTopic:
             raise no_topic(name, self._snapshot) from None
-        rows = [row for row in status["next"] if wanted in row["id"]][:LISTED_SCHEDULES]
+        rows = [row for row in status["next"] if wanted in row["id"] or wanted in (row.get("key") or "")][
+            :LISTED_SCHEDULES
+        ]
         if wanted and status["next"] and all(row["id"] != wanted for row in rows):
             found = await self._schedules.find(name, wanted, reader)
             rows = [row for row in found if row["cron"] or row["every_ms"] or not is_recurring] + rows

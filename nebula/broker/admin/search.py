@@ -19,6 +19,7 @@ from nebula.broker.admin.tables import BadRequest, number, query_text, query_tim
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.process.clock import pause
 from nebula.broker.process.turns import Turns
+from nebula.errors.words import format_count
 from nebula.model import NebulaError, NodeName, Offset
 
 BYTES_PER_S = 16 << 20
@@ -34,8 +35,11 @@ PARTITIONS_PER_TURN = 100
 NO_END_MS = 1 << 62
 MAX_DOWNLOAD_RECORDS = 1 << 62
 """A download is streamed, so it has all matches unless `limit` says otherwise."""
-FindReplica = Callable[[int], NodeName]
-"""Returns a node that has the partition with this number. :raises BadRequest: the reader may no longer read it."""
+FindReplica = Callable[[int, Offset | None], NodeName]
+"""Returns a node that has the partition with this number up to an offset or, for None, its leader.
+
+:raises BadRequest: the reader may no longer read it. :raises NotHere: no such node is known.
+"""
 
 
 class SearchedPartition:
@@ -142,6 +146,9 @@ class Search:
         self._open: dict[int, set[Offset]] = {}
         """For each partition: records that a live search has passed over, because their transactions were open."""
         self._sent = self._count = self._bytes = self._total = 0
+        self._unavailable: list[str] = []
+        """The reason for each partition that is left out."""
+        self._has_deleted = False
 
     async def lines(self) -> AsyncIterator[SearchLine]:
         """Yield the matching records and progress lines, until the search ends."""
@@ -149,7 +156,10 @@ class Search:
         try:
             async for line in self._lines():
                 yield line
-            if self._sent >= self._limit:
+            if self._unavailable:
+                why = f"The records of {format_count(len(self._unavailable), 'partition')} are unknown: "
+                why += f"{self._unavailable[0]}."
+            elif self._sent >= self._limit:
                 why = "limit"
         except NebulaError as error:
             why = str(error)
@@ -163,6 +173,7 @@ class Search:
                 "bytes": self._bytes,
                 "of_records": self._total,
                 "found": self._sent,
+                "has_deleted": self._has_deleted,
                 "done": done,
                 "why": why,
             }
@@ -170,7 +181,15 @@ class Search:
 
     async def _lines(self) -> AsyncIterator[SearchLine]:
         to_ms, indexes = self._wanted.to_ms, self._request.partitions
-        parts = [await self._part(index, self._request.offset, to_ms) for index in indexes]
+        parts = []
+        for index in indexes:
+            try:
+                parts.append(await self._part(index, self._request.offset, to_ms))
+            except NebulaError as error:
+                if self._request.live or self._request.whole or isinstance(error, BadRequest):
+                    raise
+                self._unavailable.append(str(error).rstrip("."))
+        self._has_deleted = not self._wanted.from_ms and not self._request.offset and any(part.low for part in parts)
         # A record that follows a newer one may be in the time range too. Few are, so they are looked for last.
         later = [await self._part(part.index, max(part.low, part.end)) for part in parts] if to_ms < NO_END_MS else []
         ends = {part.index: part.end for part in (*parts, *later)}
@@ -184,7 +203,7 @@ class Search:
             for index, end in ends.items():
                 if index in self._open:
                     await self._recheck_uncommitted(index)
-                part = await self._part(index, end)
+                part = await self._part(index, end, is_poll=True)
                 while not part.done:
                     await self._piece(part)
                 ends[index] = part.end
@@ -212,19 +231,25 @@ class Search:
     def _order(self, part: SearchedPartition) -> float:
         return -part.reached if self._newest else part.reached
 
-    async def _part(self, index: int, first: Offset | None, to_ms: int = NO_END_MS) -> SearchedPartition:
-        """A partition from the beginning of the time range or from an offset on, until its first record of a time."""
+    async def _part(
+        self, index: int, first: Offset | None, to_ms: int = NO_END_MS, is_poll: bool = False
+    ) -> SearchedPartition:
+        """A partition from the beginning of the time range or from an offset on, until its first record of a time.
+
+        :param is_poll: whether the call is repeated, so that a follower's earlier end suffices.
+        """
         if index % PARTITIONS_PER_TURN == PARTITIONS_PER_TURN - 1:
             await self._turns.next()
+        node = self._find_replica(index, first if is_poll else None)
         low, high, record_bytes = await self._calls.ask(
-            self._find_replica(index), find_time_range, self._topic, index, self._wanted.from_ms, to_ms
+            node, find_time_range, self._topic, index, self._wanted.from_ms, to_ms
         )
         return SearchedPartition(index, (max(low, first or 0), high, record_bytes), self._newest)
 
     def _search_range(self, index: int, low: Offset, high: Offset) -> Awaitable[SearchedPiece]:
         wanted = {**self._wanted.said, "marked": True, "uncommitted": self._request.uncommitted}
         return self._calls.ask(
-            self._find_replica(index), search_records, self._topic, index, low, high, wanted, self._request.whole
+            self._find_replica(index, high), search_records, self._topic, index, low, high, wanted, self._request.whole
         )
 
     async def _piece(self, part: SearchedPartition) -> None:

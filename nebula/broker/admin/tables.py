@@ -173,16 +173,56 @@ class ActionOutcome(NamedTuple):
     """A JSON value that, like `changes`, must be the same at the confirmation."""
     deleted: int | None = 0
     """The records that an action deletes if it cannot be limited to `offsets`; None if the number is unknown."""
+    affected: int | None = None
+    """The jobs or records that an action changes, if they can be fewer than in its preview."""
+    why_fewer: str = ""
+    """A sentence about those of the preview that it has not changed."""
+    caveat: str | None = None
+    """The sentences that say what an action leaves out, or cannot guarantee."""
 
     def plan(self) -> ActionPlan:
         digest = sha256(json.dumps([self.changes, self.identity]).encode()).hexdigest()[:16]
-        return {"digest": digest, "offsets": dict(self.offsets), "deleted": self.deleted}
+        return {
+            "digest": digest,
+            "offsets": dict(self.offsets),
+            "deleted": self.deleted,
+            "affected": self.affected,
+            "caveat": self.caveat,
+        }
 
     def matches(self, confirmed: ActionBody) -> bool:
         """Whether this dry run does what a confirmed plan has shown."""
         shown = body_integer(confirmed, "deleted", -1)
         deletes_more = shown >= 0 and (self.deleted is None or self.deleted > DELETION_GROWTH * shown)
-        return not deletes_more and {**self.plan(), "deleted": confirmed.get("deleted")} == confirmed
+        plan = self.plan()
+        is_same = (plan["digest"], plan["offsets"]) == (confirmed.get("digest"), confirmed.get("offsets"))
+        return is_same and not deletes_more
+
+    def describe_shortfall(self, confirmed: PlannedEffect) -> str | None:
+        """Say what this result leaves undone, of its preview and of the whole selection; None if nothing."""
+        missing = 0 if self.affected is None else confirmed.affected - self.affected
+        sentences = []
+        if missing > 0 and self.affected:
+            verb = "was" if missing == 1 else "were"
+            sentences = [
+                f"Of the {confirmed.affected:,} in the preview, {missing:,} {verb} not changed.",
+                self.why_fewer,
+            ]
+        elif missing > 0:
+            sentences = ["Nothing that the preview has shown was changed.", self.why_fewer]
+        return " ".join(filter(None, [*sentences, self.caveat or confirmed.caveat])) or None
+
+
+class PlannedEffect(NamedTuple):
+    """The extent of an action according to the preview that it confirms. See `ActionOutcome`."""
+
+    affected: int
+    caveat: str | None
+
+    @classmethod
+    def of(cls, plan: ActionBody) -> PlannedEffect:
+        """:raises BadRequest: the plan is malformed."""
+        return cls(body_integer(plan, "affected", 0), None if plan.get("caveat") is None else text(plan, "caveat"))
 
 
 def planned_offsets(body: ActionBody) -> dict[str, int] | None:

@@ -3,6 +3,7 @@
 from collections.abc import Awaitable, Callable, Mapping
 from typing import get_args
 
+from nebula.broker.admin.raft import shown_health
 from nebula.broker.admin.responses.topics import (
     ConfigRow,
     TopicPartitionRow,
@@ -14,14 +15,16 @@ from nebula.broker.admin.responses.topics import (
 from nebula.broker.admin.source import Query
 from nebula.broker.admin.tables import BadRequest, page_of, query_text, suggest_name, table
 from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
-from nebula.broker.health.monitoring.node_snapshot import per_s
+from nebula.broker.health.monitoring.node_snapshot import Rate, per_s
 from nebula.broker.health.monitoring.partition_health import PartitionHealth
 from nebula.broker.health.monitoring.types import PartitionState
 from nebula.broker.process.turns import Pace
 from nebula.cluster.config_units import in_words
-from nebula.cluster.configs import DEFINITIONS, Definition
+from nebula.cluster.configs import DEFINITIONS, ID_WINDOW_MS, ID_WINDOW_RECORDS, Definition, effective_config
 from nebula.cluster.topics import Topic
 from nebula.errors.client import NoSuchTopic
+from nebula.errors.words import format_count
+from nebula.levels import ELEVENTH
 
 STATES = get_args(PartitionState)
 
@@ -65,9 +68,17 @@ class TopicHandlers:
         numbers, rows = table(all_rows, "topic", query)
         return {**numbers, "total": len(topics), "rows": rows}
 
+    def _health(self, topic: Topic) -> list[PartitionHealth]:
+        return [shown_health(self._snapshot, each) for each in self._snapshot.of_topic(topic)]
+
+    def _rate(self, health: list[PartitionHealth]) -> Rate | None:
+        """The traffic of some partitions; None if no replica of one of them is reachable."""
+        is_known = all(each.leader or each.state == "leaderless" for each in health)
+        return self._snapshot.rate([each.expected.group for each in health]) if is_known else None
+
     def _row(self, topic: Topic, readers: list[TopicReader]) -> TopicRow:
-        health = self._snapshot.of_topic(topic)
-        rate = self._snapshot.rate([info.group for info in topic.partitions])
+        health = self._health(topic)
+        rate = self._rate(health)
         sizes = [health.nbytes for health in health if health.nbytes is not None]
         times = [health.newest_ms for health in health if health.newest_ms is not None]
         newest = max(times) if times and len(times) == len(health) else -1
@@ -94,7 +105,7 @@ class TopicHandlers:
         """
         snapshot, readers = self._snapshot, await self._readers()
         topic = existing_topic(name, snapshot)
-        health = snapshot.of_topic(topic)
+        health = self._health(topic)
         return {
             "topic": name,
             "id": topic.topic_id,
@@ -103,13 +114,15 @@ class TopicHandlers:
             "state": worst(health),
             "partitions": [self._partition(topic, health) for health in health],
             "groups": readers.get(name, []),
+            "groups_incomplete": None,
             "configs": config_rows(DEFINITIONS, topic.configs, topic.own),
+            "id_window": None if topic.is_internal or snapshot.state.level < ELEVENTH else _describe_id_window(topic),
             "may_publish": False,
             "has_schedules": snapshot.state.topics.schedules_of(name) is not None,
         }
 
     def _partition(self, topic: Topic, health: PartitionHealth) -> TopicPartitionRow:
-        rate = self._snapshot.rate([health.expected.group])
+        rate = self._rate([health])
         return {
             "partition": health.expected.partition,
             "state": health.state,
@@ -121,6 +134,15 @@ class TopicHandlers:
             "bytes": health.nbytes,
             "published_per_s": per_s(rate, 0),
         }
+
+
+def _describe_id_window(topic: Topic) -> str:
+    ms, records = (effective_config(topic.configs, name) for name in (ID_WINDOW_MS, ID_WINDOW_RECORDS))
+    duration = in_words(ID_WINDOW_MS, ms) or format_count(int(ms), "millisecond")
+    return (
+        f"A record with an ID is stored once if it is repeated within {duration} ({ID_WINDOW_MS}), "
+        f"and within {format_count(int(records), 'record')} of its partition ({ID_WINDOW_RECORDS})."
+    )
 
 
 def existing_topic(name: str, snapshot: ClusterSnapshot) -> Topic:

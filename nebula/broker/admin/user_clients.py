@@ -21,9 +21,11 @@ from nebula.errors.client import (
     DeliveryError,
     InvalidArgument,
     InvalidGroup,
+    InvalidRequest,
     NoSuchTopic,
     NotAuthorised,
     RecordTooLarge,
+    ResendRefused,
 )
 from nebula.errors.permissions import user_name
 from nebula.model import Buffer, InvalidBatch, NodeName
@@ -39,13 +41,19 @@ STATUS: dict[type[ClientError], int] = {
     DeliveryError: 503,
 }  # fmt: skip
 """The HTTP status of an error. Any other has 503 if it may pass, and otherwise 409."""
+REMEDIES: dict[type[ClientError], str] = {
+    InvalidRequest: "",
+    ResendRefused: "They stay dead letters. If every group of their topic may get them, send them to all groups.",
+}
+"""The remedies that replace the client's, which name options that the console lacks, or add nothing to its message."""
 
 
 def refusal_of(error: ClientError) -> BadRequest:
     """The console's response for an error of the client. It has the code that the CLI prints."""
     status = next((each for kind, each in STATUS.items() if isinstance(error, kind)), 503 if error.retriable else 409)
-    text = error.text or error.what
-    return BadRequest(text if text.endswith((".", "?")) else f"{text}.", error.remedy, status, error.code)
+    text, remedy = error.text or error.what, REMEDIES.get(type(error), error.remedy)
+    remedy = "" if remedy in text else remedy  # the node's own client may have passed it on
+    return BadRequest(text if text.endswith((".", "?")) else f"{text}.", remedy, status, error.code)
 
 
 class UserClients:

@@ -38,6 +38,8 @@ KEY_COLUMNS, VALUE_COLUMNS, ERROR_COLUMNS = 30, 30, 60
 DESCRIBED_BYTES = 2000
 """The part of a key, a value or a header that `describe` prints in a table."""
 HIDDEN = "errors, keys and records are left out: they need read on the topic, and the node setting console_values"
+PLANNED = "jobs"
+"""The name under which a printed plan has the number of its jobs."""
 SLOW = "still working; after an interruption, the command can be repeated"
 
 
@@ -293,7 +295,7 @@ def _parse_plan(_context: click.Context, _option: click.Parameter, text: str | N
 @click.option(
     "--state",
     type=click.Choice(WAITING_STATES),
-    help="Only jobs in this state. By default, IDs and --key take both, and --error and --all only retrying jobs.",
+    help="Only jobs in this state. By default, IDs, --key and --error take both, and --all only retrying jobs.",
 )
 @click.option("--plan", "offsets", metavar="PLAN", callback=_parse_plan, help="Only the jobs of an earlier preview.")
 def discard(
@@ -316,20 +318,21 @@ def discard(
 
     selection = _selection(ids, error, key, is_all, state) | {"state": state}
     with connect(brokers) as client, note_if_slow(SLOW):
-        plan = client.plan_discard(group, **selection) if offsets is None else JobPlan(0, offsets)
+        plan = client.plan_discard(group, **selection) if offsets is None else JobPlan(offsets.pop(PLANNED, 0), offsets)
         count = plan.jobs
         if offsets is not None or (yes and count):
             count = client.discard_jobs(group, plan=plan, dry_run=not yes, **selection)
     _announce(count, yes, "discarded")
     if count < plan.jobs:
-        click.echo(f"{format_count(plan.jobs - count, 'other job')} started or became due meanwhile", err=True)
+        others = format_count(plan.jobs - count, "other job")
+        click.echo(f"{others} of the preview started or stopped waiting meanwhile", err=True)
     if plan.incomplete:
         click.echo(printable(plan.incomplete), err=True)
     status = _conclude(count, ids, yes, "job that can be discarded", "delete them for good")
     if not count and not ids and key is None and state is None:
         click.echo("only retrying jobs were selected; add --state ready for those that wait for a worker", err=True)
     if count and not yes and not ids and offsets is None:
-        text = ",".join(f"{name}:{end}" for name, end in plan.offsets.items())
+        text = ",".join(f"{name}:{end}" for name, end in {PLANNED: plan.jobs, **plan.offsets}.items())
         click.echo(f"to leave later jobs alone, also add --plan {text}", err=True)
     return status or int(bool(plan.incomplete))
 

@@ -370,6 +370,8 @@ class ConsoleTests(ConsoleCase):
         """If this failed, the overview would hide that groups are missing, or offer to publish to a mirror's copy."""
         self.patch(GroupHandlers, "incomplete", lambda _self: "Some are missing.")
         self.assertEqual(self.get("cluster")["groups_incomplete"], "Some are missing.")
+        self.assertEqual(self.get("topics", "orders")["groups_incomplete"], "Some are missing.")
+        self.assertIsNone(self.get("topics")["rows"][0]["groups"])
         with mock.patch.dict(self.node.cluster.topic("orders").own, {"nebula.mirror": "dc1"}):
             self.assertFalse(self.get("topics", "orders")["may_publish"])
 
@@ -548,8 +550,39 @@ class SearchTests(ConsoleCase):
         ask, receivers = self.node.peer_calls.ask, set[tuple[str, int]]()
         self.patch(self.node.peer_calls, "ask", lambda node, *call: receivers.add((node, call[2])) or ask("n1", *call))
         self.patch(self.node.cluster, "live_leader", lambda _group: ("n2", 1))
-        self.patch(PartitionSearcher, "has", lambda _self, _topic, partition: partition == 0)
-        self.assertEqual((self.find(limit="1")[0], receivers), ([59], {("n1", 0), ("n2", 1), ("n2", 2)}))
+        self.patch(PartitionSearcher, "has", lambda _self, _topic, partition, _end: partition == 0)
+        self.assertEqual(self.find(limit="1")[0], [59])
+        self.assertEqual(receivers, {("n1", 0), ("n2", 0), ("n2", 1), ("n2", 2)})
+
+    def test_a_follower_that_lacks_the_newest_record(self) -> None:
+        """If this failed, a record that was just published could be missing from the list."""
+        ask, read_from = self.node.peer_calls.ask, set[str]()
+
+        def ask_a_leader_that_is_ahead(node: str, call: Any, *arguments: Any) -> Any:
+            if call is search.find_time_range:
+                return succeed((0, 21 if node == "n2" else 20, 50))
+            read_from.add(node)
+            return ask("n1", call, *arguments)
+
+        self.patch(self.node.peer_calls, "ask", ask_a_leader_that_is_ahead)
+        self.patch(self.node.cluster, "live_leader", lambda _group: ("n2", 1))
+        self.assertEqual((self.find(partition="0")[1]["of_records"], read_from), (21, {"n2"}))
+
+    def test_a_partition_without_a_leader(self) -> None:
+        """If this failed, the records of a node that is down would seem not to exist, or would hide the others."""
+        lost = self.node.cluster.topic("orders").partitions[1].group
+        self.patch(self.node.cluster, "live_leader", lambda group: (None if group == lost else "n1", 1))
+        found, last = self.find()
+        why = "The records of 1 partition are unknown: orders-1 has no leader. Its replicas are on n1."
+        self.assertEqual((len(found), last["why"]), (40, why))
+        self.assertEqual(self.find(download="1")[0], [])
+
+    def test_deleted_records(self) -> None:
+        """If this failed, a topic that retention has emptied would seem never to have had records."""
+        self.assertEqual([self.find(**query)[1]["has_deleted"] for query in ({}, {"from_": "50"})], [False] * 2)
+        self.patch(type(self.node.replicas.by_name[TopicPartition("orders", 0)]), "log_start", 20)
+        found, last = self.find()
+        self.assertEqual((found, last["why"], last["has_deleted"]), ([], "end", True))
 
     def test_a_live_search_sends_each_record_once(self) -> None:
         """If this failed, a commit would repeat the records between those of its transaction, or lose later ones."""
@@ -582,7 +615,9 @@ class ActionTests(ConsoleCase):
         self.assertNotIn("new", self.node.cluster.state.topics.topics)
         self.act("topic-create", topic="new", partitions=2)
         changed = self.act("topic-configure", topic="new", configs={"retention.ms": "7ms"})
-        self.assertEqual(changed["changes"], [{"what": "retention.ms", "from": "-1", "to": "7"}])
+        self.assertEqual(
+            changed["changes"], [{"what": "retention.ms", "from": "-1", "to": "7", "means": ["no limit", ""]}]
+        )
         self.assertEqual(self.node.cluster.state.topics.topics["new"].own, {"retention.ms": "7"})
         self.act("topic-delete", topic="new", preview=True, id=self.node.cluster.state.topics.topics["new"].topic_id)
         self.assertEqual(self.refused("topic-delete", topic="new", id="0" * 32).status, 409)
@@ -590,6 +625,13 @@ class ActionTests(ConsoleCase):
         self.assertNotIn("new", self.node.cluster.state.topics.topics)
         types = [event["type"] for event in self.events.recent]
         self.assertEqual(types, ["topic-create", "topic-configure", "topic-delete"])
+
+    def test_the_window_of_ids(self) -> None:
+        """If this failed, a topic's page would promise another window than its configs have."""
+        self.assertRegex(self.get("topics", "orders")["id_window"], "within 1 day .* within 250,000 records")
+        changed = self.act("topic-configure", topic="orders", configs={"nebula.id.window.ms": "2h"})
+        self.assertEqual(changed["changes"][0]["means"], ["1 day", "2 hours"])
+        self.assertIn("within 2 hours", self.get("topics", "orders")["id_window"])
 
     def test_configs_that_delete(self) -> None:
         """If this fails, a config deletes records without a warning,
@@ -792,7 +834,8 @@ class RightsTests(ConsoleCase):
         rule = Rule("User:alice", "*", Operation.ALL, Resource.TOPIC, Pattern.LITERAL, "salarie", True)
         self.node.submit(AddRules((rule,)))
         self.enter("alice", "secret")
-        self.assertEqual(self.get("topics", "orders")["groups"], [])
+        topic = self.get("topics", "orders")
+        self.assertEqual((topic["groups"], topic["groups_incomplete"]), ([], "You may not describe every group."))
         self.assertEqual(self.refused("topic-delete", topic="salarie").remedy, "")
         self.assertEqual(self.failureResultOf(self.fired("topics", "salarie"), BadRequest).value.remedy, "")
         for name in ("salaries", "nothing"):
@@ -840,6 +883,7 @@ class RightsTests(ConsoleCase):
             for path, resource, name in ("topics", Resource.TOPIC, "orders"), ("groups", Resource.GROUP, "g"):
                 self.node.submit(AddRules((Rule("User:alice", "*", operation, resource, Pattern.LITERAL, name, True),)))
                 self.assertEqual(bool(self.get(path, name)["configs"]), is_shown, path)
+            self.assertEqual(bool(self.get("topics", "orders")["id_window"]), is_shown)
 
     def test_guesses(self) -> None:
         """If this failed, passwords could be guessed here without limit or report,

@@ -91,7 +91,7 @@ class GrowthTests(SynchronousTestCase):
 
             async def search_partitions() -> list[int]:
                 lines = Search(
-                    "t", calls_through(ask), lambda _index: "n2", Turns(clock), parse_search({"limit": ["3"]}, size, 0)
+                    "t", calls_through(ask), lambda *_part: "n2", Turns(clock), parse_search({"limit": ["3"]}, size, 0)
                 ).lines()
                 return [line["record"]["partition"] async for line in lines if "record" in line]
 

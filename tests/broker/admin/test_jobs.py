@@ -130,6 +130,13 @@ class QueueTests(QueueCase):
             sorted([("=HTTP 404", 1), ("=HTTP 503", 1), ("=timeout", 1)] * 2),
         )
 
+    def test_the_pages_of_a_queue(self):
+        """If this failed, a queue's retries would be listed as a user's schedules, or fair keys would not be shown."""
+        self.assertEqual(self.get("schedules")["rows"], [])
+        self.assertFalse(self.get("groups", "g")["restrictions"]["fair"])
+        self.act("group-configure", group="g", configs={"nebula.fair.keys": "true"})
+        self.assertTrue(self.get("groups", "g")["restrictions"]["fair"])
+
     def test_one_job(self):
         """If this failed, a job would be shown with another's record, or with the headers of its retry."""
         for offset in 7, 4, 1:

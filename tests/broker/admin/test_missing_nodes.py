@@ -58,6 +58,18 @@ class PartitionTests(ReportedCase):
         )
         self.assertEqual(handlers.cluster()["partitions"], {"total": 3, "leaderless": 1, "behind": 1, "moving": 1})
 
+    def test_without_a_quorum(self):
+        """If this failed, the last node would seem to lead, and a lost partition to be only under-replicated."""
+        handlers = ClusterHandlers(self.snapshot, Mock(assess_nodes=lambda: [NodeAssessment("n1", "up")]))
+        self.stop("n2")
+        self.assertEqual(handlers.cluster()["partitions"], {"total": 3, "leaderless": 1, "behind": 2, "moving": 0})
+        self.stop("n3")
+        self.assertEqual(handlers.cluster()["partitions"], {"total": 3, "leaderless": 3, "behind": 0, "moving": 0})
+        self.assertEqual(handlers.cluster()["nodes"][0]["leads"], 0)
+        raft = RaftHandlers(self.snapshot)
+        self.assertEqual(columns(raft.rows(query(topic="a"), bool)["rows"], "leader"), [(None,)] * 2)
+        self.assertEqual(self.successResultOf(raft.map({}, bool, pace()))["topics"]["a"]["leaders"], "!!")
+
     def test_topics(self):
         """If this failed, a topic would look healthy or smaller while one of its partitions has no leader."""
         handlers = TopicHandlers(self.snapshot, lambda: succeed({"a": [{"lag": 3}, {"lag": None}, {"lag": 7}]}))
@@ -73,6 +85,9 @@ class PartitionTests(ReportedCase):
         )
         self.stop("n3")
         self.assertEqual(columns(rows(), *names)[0], ("leaderless", None, None, None, 7))
+        self.snapshot.nodes["n1"].rates = {}
+        self.stop("n2")
+        self.assertEqual(columns(rows(), "published_per_s"), [(0,), (None,)])
 
     def test_replicas(self):
         """If this failed, the last report of an unreachable node would be shown as current, or two leaders as one."""
@@ -164,7 +179,7 @@ class ListTests(ReportedCase):
         self.state.carry_out(AddRules((used, unused)))
         for third, names, since in ({"n3": []}, [("b",)], 3), ({"n3": None}, [], None), ({}, [], None):
             handlers = permissions.AclHandlers(
-                self.snapshot, Mock(enabled=True), Clock(), responses({"n1": [], "n2": [used], **third})
+                self.snapshot, Mock(enabled=True), Clock(), responses({"n1": [], "n2": [used], **third}), Mock()
             )
             response = self.successResultOf(handlers.list_acls(query(unused="1"), pace()))
             self.assertEqual((columns(response["rows"], "name"), response["used_since"]), (names, since))
@@ -207,7 +222,9 @@ class ListTests(ReportedCase):
         """If this failed, an ACL would look unused because another node's clients use other ones."""
         rules = {name: [acl(f"read topic {name}")] for name in (*NODES, "unused")}
         self.state.carry_out(AddRules(tuple(rule for (rule,) in rules.values())))
-        handlers = permissions.AclHandlers(self.snapshot, Mock(enabled=True), clock := Clock(), responses(rules))
+        handlers = permissions.AclHandlers(
+            self.snapshot, Mock(enabled=True), clock := Clock(), responses(rules), Mock()
+        )
         for expected in [True, True, True, False], [True, True, None, None]:
             self.assertEqual(
                 [row["used"] for row in self.successResultOf(handlers.list_acls({}, pace()))["rows"]], expected

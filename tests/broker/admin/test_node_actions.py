@@ -48,9 +48,10 @@ class NodeActionTests(ReportedCase):
         self.stop("n3")
         self.failureResultOf(self.actions.drain(N2, ROOT, True), InvalidReplication)
         self.assertEqual(self.requests, [])
-        self.assertEqual(
-            self.successResultOf(self.actions.drain(N2 | {"fewer": True}, ROOT, True)).changes[0]["to"], "n1"
-        )
+        preview = self.successResultOf(self.actions.drain(N2 | {"fewer": True}, ROOT, False))
+        self.assertEqual(preview.changes[0]["to"], "n1")
+        self.assertEqual(preview.text, "0 replicas would move from n2 to other nodes. 1 replica would be deleted.")
+        self.assertIn("replication factor of 1 partition, to as few as 1 replica", preview.warning)
 
     def test_only_an_empty_stopped_node_can_be_removed(self):
         """If this failed, a preview would promise a removal that is refused, or another node would be removed."""

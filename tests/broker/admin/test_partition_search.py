@@ -48,16 +48,17 @@ class FilterTests(SynchronousTestCase):
 
     def test_which_replica_is_searched(self):
         """If this failed, a replica that lacks records would be searched in the place of the leader."""
-        follower = {"stopped": False, "leads": False, "leader": "n2", "has_cold_records": False}
+        follower = {"stopped": False, "leads": False, "leader": "n2", "has_cold_records": False, "high_watermark": 5}
         for state, expected in (
             ({}, True),
             ({"stopped": True}, False),
             ({"leader": None}, False),
+            ({"high_watermark": 4}, False),
             ({"has_cold_records": True}, False),
             ({"has_cold_records": True, "leads": True}, True),
         ):
             replicas = Mock(by_name={TopicPartition("a", 0): Mock(**follower | state)})
-            self.assertEqual(PartitionSearcher(replicas, JobsAtOnce(), False).has("a", 0), expected, state)
+            self.assertEqual(PartitionSearcher(replicas, JobsAtOnce(), False).has("a", 0, 5), expected, state)
 
     def test_the_bounds_of_transactions(self):
         """If this failed, a committed batch would be hidden by its neighbour's abort, or an aborted one be shown."""
@@ -125,6 +126,10 @@ class FieldTests(SynchronousTestCase):
         """If this failed, a search would report no match for records that have the field, or match other values."""
         for wanted, value in (
             ("status=failed", b'\n {"status": "failed"}'),
+            ("status = failed", b'{"status": "failed"}'),
+            ('status="failed"', b'{"status": "failed"}'),
+            ("'a.id' = '7'", b'{"a": {"id": 7}}'),
+            ('say="hi"', rb'{"say": "\"hi\""}'),
             ("größe=XL", rb'{"gr\u00f6\u00dfe": "XL"}'),
             ("@type=Order", b'{"@type": "Order"}'),
             ("a/b=1", rb'{"a\/b": 1.0}'),

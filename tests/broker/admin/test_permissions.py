@@ -99,6 +99,39 @@ class PermissionTests(ConsoleCase):
             self.assertIn(reason, f"{response['text']} {response['why']}")
         self.assertEqual(response["command"], "nebula acl check alice describe cluster")
 
+    def test_all_operations(self) -> None:
+        """If this failed, a user who may read would seem to have no access, or one with a denial to have all."""
+        check = {"user": "alice", "name": "orders", "do": "all"}
+        response = self.get("may", **check)
+        self.assertEqual(response["text"], "alice may not perform every operation on topic orders.")
+        self.assertIn("Allowed: read, describe. Not allowed: write, create", response["why"])
+        self.node.submit(AddRules((READ._replace(operation=Operation.ALL),)))
+        response = self.get("may", **check)
+        self.assertEqual((response["allowed"], response["why"].endswith("Not allowed: write.")), (False, True))
+        for kind in "group", "cluster", "transactional-id", "token", "user":
+            self.assertTrue(self.get("may", user="root", do="all", kind=kind, name="x")["allowed"])
+
+    def test_an_acl_without_a_user(self) -> None:
+        """If this failed, a misspelt name would look like a user with a certificate, or have another's ACLs."""
+        self.node.submit(AddRules((READ._replace(principal="User:malice"),)))
+        users = {row["user"]: row["authentication"] for row in self.get("users")["rows"]}
+        self.assertEqual(users, {"alice": "password", "malice": None, "root": None})
+        self.assertEqual({row["user"] for row in self.get("rights", user="alice")["rows"]}, {"alice"})
+
+    def test_acls_without_an_effect(self) -> None:
+        """If this failed, an ACL that can never apply would be added without a word."""
+        row = {"user": "alice", "do": "read", "kind": "topic", "name": "t", "preview": True}
+        for change, warning in (
+            ({"name": "orders*"}, "is no wildcard"),
+            ({"name": "*", "prefix": True}, "is no wildcard"),
+            ({"user": "user:bob"}, "user:bob is no user"),
+            ({"user": "root", "allow": False}, "root is a super user"),
+            ({"user": "alcie"}, "There is no user alcie. Did you mean 'alice'?"),
+        ):
+            self.assertIn(warning, self.act("right-add", **row | change)["warning"])
+        for change in {}, {"name": "*"}, {"user": "*"}:
+            self.assertIsNone(self.act("right-add", **row | change)["warning"])
+
     def test_acls_with_an_address(self) -> None:
         """If this failed, the access check would say yes for a user whom an ACL denies, or advise a useless ACL."""
         self.node.submit(AddRules((READ._replace(host="127.0.0.1", allow=False),)))

@@ -94,7 +94,7 @@ class ResendTests(ConsoleCase):
         with mock.patch.object(record_actions, "MAX_LETTERS", 1):
             preview = self.act("topic-resend", topic="dead", preview=True)
             self.assertIn("1 record would be sent back to orders. More are waiting", preview["text"])
-            self.assertEqual(self.resend(plan=preview["plan"]), "1 record went back to orders.")
+            self.assertIn("1 record went back to orders. More are waiting", self.resend(plan=preview["plan"]))
             self.assertIn("1 record went back to orders. More are waiting", self.resend())
         self.resend()
         self.assertEqual(stored_values(self.node, "orders"), [b"a", b"b", b"c"])

@@ -104,7 +104,9 @@ class WorkflowTests(SynchronousTestCase):
         self.assertEqual(self.client.resend_dead_letters("dlq.mails").topics, {})
         self.assertEqual(self.records("mails")[4:], [(None, b"rejected", ())])
         changed = self.broker.act("group-configure", group="mails", configs={"share.delivery.count.limit": 9})
-        self.assertEqual(changed["changes"], [{"what": "share.delivery.count.limit", "from": "5", "to": "9"}])
+        self.assertEqual(
+            changed["changes"], [{"what": "share.delivery.count.limit", "from": "5", "to": "9", "means": ["", ""]}]
+        )
         self.assertIn("error", self.broker.act("group-configure", group="mails", configs={"share.limit": 9}))
         self.assertTrue(self.broker.act("group-reset", group="mails", topic="mails", to="earliest").get("done"))
         eventually("the reset", lambda: self.broker.request("/api/groups/mails")["queue"]["ready"] == 5)

@@ -7,7 +7,7 @@ No table of jobs exists. Each state is read where it is stored, by the leader of
     dead                the dead letter topics, from the progress of their resends on
 
 - `listing`: the handler of /api/jobs/GROUP, which joins the leaders' parts into a page. Begin here.
-- `reading`: one leader's part.
+- `reading`: one leader's part. `worker_waits`: the waiting keys and finished records of a consumer group.
 - `actions`: the steps that run and discard jobs. The client's core asks for them, also on behalf of the console.
 - `discarding`: one leader's step of a discard. `worker_orders`: the same for a consumer group's running workers,
   with its `calls`.

@@ -7,7 +7,7 @@ from typing import Literal, NamedTuple
 
 from attrs import define
 
-from nebula.broker.admin.calls import DiscardStep, PartitionDiscard, discard_jobs
+from nebula.broker.admin.calls import DiscardStep, JobPart, JobQuery, PartitionDiscard, discard_jobs
 from nebula.broker.admin.failures import require_coordinator
 from nebula.broker.admin.jobs.calls import exchange_worker_orders, post_worker_order
 from nebula.broker.admin.jobs.listing import parse_selection
@@ -24,6 +24,7 @@ from nebula.broker.kafka.connection import Caller
 from nebula.broker.schedules.steering import ask_for_step
 from nebula.broker.schedules.types import RetryAction, SteeringStep
 from nebula.broker.security.clients.audit import Audit
+from nebula.client.core.administration.job_plans import MAX_NAMED_JOBS
 from nebula.client.core.administration.jobs import JobCalls, skip_jobs
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.cluster.admission import TopicNotWritable
@@ -32,8 +33,9 @@ from nebula.levels import ELEVENTH
 from nebula.model import NebulaError, Offset
 from nebula.records.committed_progress import WorkerCommit
 from nebula.records.group_resets import MAX_OFFSET
-from nebula.records.job_selection import ALL_JOBS, JobSelection, WaitingState
+from nebula.records.job_selection import ALL_JOBS, WAITING_STATES, JobSelection, ListedState, WaitingState
 from nebula.records.retries import retry_topic
+from nebula.records.schedules import schedule_topic
 from nebula.records.worker_orders import JobOrder, WorkerResult
 
 JobVerb = Literal["retry", "discard", "resend"]
@@ -49,6 +51,7 @@ class JobRequest(NamedTuple):
     caller: Caller
     state: WaitingState | None
     """The only state from which a discard takes jobs, if one was named."""
+    wants_ids: bool = False
 
     @classmethod
     def parse(cls, verb: JobVerb, body: ActionBody, caller: Caller) -> JobRequest:
@@ -61,11 +64,20 @@ class JobRequest(NamedTuple):
             named = None if state is None else jobs.discarded_states(state)[0]
         except ValueError as invalid:
             raise BadRequest(f"The selection is not valid: {invalid}.") from None
-        return cls(verb, text(body, "group"), jobs, caller, named)
+        return cls(verb, text(body, "group"), jobs, caller, named, body.get("identify") is True)
 
     @property
     def states(self) -> list[WaitingState]:
         return self.jobs.discarded_states(self.state)
+
+    @property
+    def is_by_error(self) -> bool:
+        """Whether it selects all jobs with an error, in any state."""
+        return self.state is None and self.jobs.error is not None
+
+    def states_in(self, topic: str) -> list[WaitingState]:
+        """The states from which a discard takes jobs in a topic. A due retry is ready, and keeps its error."""
+        return list(WAITING_STATES) if self.is_by_error and topic == retry_topic(self.group) else self.states
 
     def _ids(self) -> list[str]:
         return [str(each) for each in self.jobs.ids or ()]
@@ -113,7 +125,7 @@ class JobActions:
         :raises BadRequest: the action is refused.
         :raises NebulaError: the step has failed, and can be repeated.
         """
-        verb, name, jobs, caller, _state = request
+        verb, name, jobs, caller, *_rest = request
         self._check_request(request)
         if self._cluster.state.topics.retries_of(name) is not None:
             self._check(caller, Operation.READ, Resource.TOPIC, retry_topic(name))
@@ -133,6 +145,30 @@ class JobActions:
         if execute and last is None:
             return SteeringStep(0, 0, 1)
         return SteeringStep(await (self._retry if group["members"] else self._skip)(request, group, execute), 1, 1)
+
+    async def identify(self, request: JobRequest) -> list[str] | None:
+        """The IDs of the selected jobs that are stored as retries or, for a discard, are in the retry topic.
+        None if the group stores no retries, or the jobs are too many. The caller has checked the permissions."""
+        topics, name = self._cluster.state.topics, retry_topic(request.group)
+        if (retries := topics.retries_of(request.group)) is None or "retrying" not in request.states:
+            return None
+        stored = topics.schedules_of(name)
+        parts = [] if stored is None else [JobPart("retrying", schedule_topic(name), stored.topic_id, 0, None)]
+        states: list[ListedState] = [*request.states_in(name)]
+        if request.is_by_error:
+            states.append("running")
+        for topic, index in await self.partitions(request) if request.verb == "discard" else ():
+            if topic == name:
+                parts += [JobPart(state, name, retries.topic_id, index, None) for state in states]
+        if stored is not None and len(parts) > 1:
+            parts.append(parts[0])  # for the jobs that fail again while the retry topic is read
+        query, ids = JobQuery(request.group, request.jobs, "short"), set[str]()
+        for part in parts:
+            rows, is_complete = await self._calls.jobs(query, part, MAX_NAMED_JOBS)
+            ids.update(row["id"] for row in rows)
+            if len(ids) > MAX_NAMED_JOBS or not is_complete:
+                return None
+        return sorted(ids)
 
     def _check_request(self, request: JobRequest) -> None:
         self._check(request.caller, Operation.DESCRIBE, Resource.GROUP, request.group)
@@ -181,7 +217,7 @@ class JobActions:
         if (group := await self._calls.group(request.group)) is not None and group.get("protocol") != "share":
             return DiscardStep(*await self._order(request, (name, partition), ranges, execute), [], 0, False)
         discard = PartitionDiscard(
-            request.group, request.jobs, request.states, name, topic.topic_id, partition, ranges, splits
+            request.group, request.jobs, request.states_in(name), name, topic.topic_id, partition, ranges, splits
         )
         raft_group = await self._calls.led_group(name, partition)
         try:
@@ -191,7 +227,7 @@ class JobActions:
 
     async def _skip(self, request: JobRequest, group: DetailedGroupReport, execute: bool) -> int:
         """Commit some records of a consumer group as finished, and return the number of those that were not."""
-        verb, name, jobs, caller, _state = request
+        verb, name, jobs, caller, *_rest = request
         if verb != "discard" or jobs.ids is None:
             remedy = f"Start a worker, or skip a job with `nebula job discard {shlex.quote(name)} JOB`."
             raise BadRequest(
@@ -211,7 +247,7 @@ class JobActions:
 
     async def _partitions_of_workers(self, request: JobRequest, group: DetailedGroupReport) -> list[tuple[str, int]]:
         """The partitions whose workers may have selected jobs. :raises BadRequest: they cannot reach some."""
-        _verb, name, jobs, caller, state = request
+        _verb, name, jobs, caller, state, _wants_ids = request
         self._check(caller, Operation.READ, Resource.GROUP, name)
         if state == "ready" and jobs.key is None:
             remedy = "Select a key, or skip the whole backlog with `nebula group reset`."
@@ -285,7 +321,7 @@ class JobActions:
 
     async def _steer(self, request: JobRequest, body: ActionBody, execute: bool) -> ActionOutcome:
         """With a plan, leave out the jobs that its preview has not found."""
-        verb, group, jobs, caller, state = request
+        verb, group, jobs, caller, state, _wants_ids = request
         self._check_request(request)
         planned = planned_offsets(body)
         done = await self._clients.run(
@@ -297,17 +333,20 @@ class JobActions:
         past = "was" if done.jobs == 1 else "were"
         effect = f"{past if execute else 'would be'} {'discarded' if verb == 'discard' else 'made due now'}"
         sentence = f"{format_count(done.jobs, 'job')} of {group} {effect}."
-        if done.incomplete:
-            sentence += f" {done.incomplete}"
-        elif not done.jobs:
+        if not done.jobs and not done.incomplete:
             sentence = f"{group} has no such waiting job."
         warning = "A discarded job never runs again, and leaves no dead letter."
         return ActionOutcome(
-            sentence, warning=warning if done.jobs and verb == "discard" else None, offsets=done.offsets
+            sentence,
+            warning=warning if done.jobs and verb == "discard" else None,
+            offsets=done.offsets,
+            affected=done.jobs,
+            why_fewer="" if done.incomplete else "They are running, or no longer wait.",
+            caveat=done.incomplete,
         )
 
     async def _resend(self, request: JobRequest, body: ActionBody, execute: bool) -> ActionOutcome:
-        _verb, group, jobs, caller, _state = request
+        _verb, group, jobs, caller, *_rest = request
         audit = partial(self._audit.changed, caller, AUDIT_NAMES["resend"], request.subjects())
         try:
             topics = await self._clients.run(

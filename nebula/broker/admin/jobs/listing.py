@@ -7,6 +7,7 @@ and a position in it. Jobs move while they are listed, and a list may therefore 
 import re
 from collections import Counter, deque
 from collections.abc import Iterator
+from contextlib import suppress
 from heapq import nlargest
 from operator import itemgetter
 from typing import Literal, NamedTuple
@@ -15,6 +16,7 @@ from attrs import define
 from twisted.internet.defer import Deferred, TimeoutError
 
 from nebula.broker.admin.calls import JobPart, JobQuery, KeyTally, count_job_keys, read_jobs
+from nebula.broker.admin.failures import sum_errors
 from nebula.broker.admin.jobs.reading import MAX_TALLIED_KEYS
 from nebula.broker.admin.leader_calls import LeaderCalls
 from nebula.broker.admin.responses.groups import GroupFailures, GroupResponse, JobError
@@ -28,7 +30,15 @@ from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.cluster.access.acls import Operation, Resource
 from nebula.errors.words import format_count
 from nebula.model import GroupID, NebulaError
-from nebula.records.job_selection import ALL_JOBS, LISTED_STATES, MAX_TOP_KEYS, JobSelection, ListedState
+from nebula.records.job_selection import (
+    ALL_JOBS,
+    LISTED_STATES,
+    MAX_TOP_KEYS,
+    JobSelection,
+    ListedState,
+    error_filter,
+    error_pattern,
+)
 from nebula.records.retries import retry_topic
 from nebula.records.schedules import schedule_topic
 
@@ -90,6 +100,8 @@ class JobLister:
         top_keys = number(parameters, "top_keys", 0, 0, MAX_TOP_KEYS)
         if query.jobs.error is not None or query.jobs.key is not None:
             self._require_contents({key.topic for key in parts}, reader)
+        # Retries become due all the time, so these are read right after the stored ones were counted.
+        due, due_gap = await self._due_errors(group, reader) if query.form == "short" else ([], None)
         rows, problems, cursor = list[JobRow](), list(_uncounted(group, failures, states)), None
         has_schedules = group["queue"] is not None and (failures["waiting_retries"] or 0) > group["queue"]["delayed"]
         if has_schedules and "retrying" in states and self._cluster.state.topics.retries_of(query.group) is None:
@@ -113,10 +125,12 @@ class JobLister:
         if counted is not None:
             totals["ready"] = counted
         keys, gaps = await self._count_keys(query, group, parts, reader) if top_keys else ([], [])
+        unlisted = failures["retry_errors_incomplete"], due_gap, failures["errors_incomplete"]
         return {
             "counts": totals,
             "ready_is_exact": counted is not None or not totals["ready"],
-            "errors": [*failures["retry_errors"], *_letter_errors(failures)],
+            "errors": [*sum_errors([*failures["retry_errors"], *due]), *_letter_errors(failures)],
+            "errors_incomplete": " ".join(filter(None, unlisted)) or None,
             "keys": _top_keys(keys, top_keys),
             "keys_incomplete": " ".join([*gaps, *(problems if top_keys else ())][:3]) or None,
             "letter_topics": failures["topics"],
@@ -150,6 +164,33 @@ class JobLister:
             for row in queue["partitions"]:
                 row["ready"] = counts[row["topic"], row["partition"]]
         return counts.total()
+
+    async def _due_errors(self, group: GroupResponse, reader: Caller) -> tuple[list[JobError], str | None]:
+        """A row for each retry that is due and waits for a worker, and the reason if some are missing."""
+        topic, queue = self._cluster.state.topics.retries_of(group["group"]), group["queue"]
+        if topic is None or queue is None:
+            return [], None
+        unread = [row["partition"] for row in queue["partitions"] if row["topic"] == topic.name and row["ready"]]
+        query, jobs = JobQuery(group["group"], ALL_JOBS, "short"), list[JobRow]()
+
+        async def read() -> None:
+            while unread and len(jobs) < MAX_COUNTED_JOBS:
+                part = JobPart("ready", topic.name, topic.topic_id, unread[-1], None)
+                rows, is_complete = await self._calls.jobs(query, part, MAX_COUNTED_JOBS - len(jobs))
+                jobs.extend(rows)
+                if not is_complete:
+                    return
+                unread.pop()
+
+        with suppress(NebulaError, TimeoutError):
+            await with_timeout(self._clock, PAGE_S, Deferred.fromCoroutine(read()))
+        errors = [row["error"] for row in self._permitted(jobs, reader) if row["error"]]
+        rows = [
+            JobError(state="retrying", error=each, filter=error_filter(error_pattern(each), each), jobs=1, due=1)
+            for each in errors
+        ]
+        gap = f"Of the retries that are due, only {len(jobs):,} were read, so errors may have more jobs."
+        return rows, gap if unread else None
 
     async def _count_keys(
         self, query: JobQuery, group: GroupResponse, parts: list[PartKey], reader: Caller
@@ -326,9 +367,7 @@ def _totals(group: GroupResponse, failures: GroupFailures) -> JobTotals:
 
 def _letter_errors(failures: GroupFailures) -> list[JobError]:
     """The errors of dead letters, summed over their topics."""
-    rows: dict[str, JobError] = {}
-    for each in failures["errors"]:
-        wanted = each["filter"]
-        row = rows.setdefault(wanted, {"state": "dead", "error": each["error"], "filter": wanted, "jobs": 0})
-        row["jobs"] += each["letters"]
-    return sorted(rows.values(), key=lambda row: -row["jobs"])
+    return sum_errors(
+        JobError(state="dead", error=each["error"], filter=each["filter"], jobs=each["letters"], due=0)
+        for each in failures["errors"]
+    )

@@ -1,7 +1,7 @@
 """The reports and orders with which clients list and steer jobs. They travel as configs of the group.
 
     jobs/list/GROUP?...                 a report: the same as /api/jobs/GROUP
-    jobs/preview/VERB/BODY              a report: a step of a dry run
+    jobs/preview/VERB/BODY              a report: a step of a dry run. With `identify`, the jobs' IDs may follow it
     jobs/start/VERB/BODY                a report: the step from which an action starts
     jobs/VERB/GROUP, with a BODY        an order: a further step
     jobs/partitions/BODY                a report: the partitions in which a discard may find further jobs
@@ -33,6 +33,7 @@ from nebula.broker.lifecycle.operations import (
     ReportRequest,
 )
 from nebula.broker.schedules.types import SteeringStep
+from nebula.client.core.administration.job_plans import MAX_NAMED_JOBS
 from nebula.records.worker_orders import ORDERS_PATH, WorkerResult
 from nebula.wire import errors
 
@@ -49,9 +50,12 @@ def job_operations(report: Callable[[str, Caller], Awaitable[object]], actions: 
     def page(request: ReportRequest) -> Awaitable[object]:
         return _with_error_codes(report(f"jobs/{request.argument}", request.reader))
 
-    def read_step(verb: JobVerb, is_start: bool, report_request: ReportRequest) -> Awaitable[SteeringStep]:
+    async def read_step(verb: JobVerb, is_start: bool, report_request: ReportRequest) -> object:
         request, last = _parse(verb, _read_step, *report_request)
-        return _with_error_codes(actions.step(request, None if is_start else last, execute=is_start))
+        step = await _with_error_codes(actions.step(request, None if is_start else last, execute=is_start))
+        is_wanted = request.wants_ids and step.retries <= MAX_NAMED_JOBS
+        ids = await _with_error_codes(actions.identify(request)) if is_wanted else None
+        return step if ids is None else [*step, ids]
 
     def parse(verb: JobVerb, order: OrderRequest) -> ParsedStep:
         request, last = _parse(verb, _read_step, order.value, order.caller)

@@ -38,7 +38,8 @@ class UserRow(TypedDict):
     """A user who has a password or an ACL of their own, or is a super user."""
 
     user: Annotated[str, "the user name"]
-    password: Annotated[bool, "whether the user has a password; if not, they authenticate with a certificate"]
+    password: Annotated[bool, "whether the user has a password"]
+    authentication: Annotated[str | None, "how the user can authenticate, such as `password`; null if nobody can"]
     super: Annotated[bool, "whether the user is a super user"]
     rights: Annotated[int, "the number of ACLs for this user"]
     quotas: Annotated[dict[str, float] | None, "the user's quotas; null if you may not describe the cluster's configs"]

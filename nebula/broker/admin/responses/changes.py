@@ -1,6 +1,6 @@
 """The response types of /api/actions and /api/chaos."""
 
-from typing import Annotated, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
 from nebula.model import NodeName
 
@@ -10,6 +10,7 @@ ChangedValue = TypedDict(
         "what": Annotated[str, "the config or partition"],
         "from": Annotated[str | int | None, "the old value"],
         "to": Annotated[str | int | None, "the new value"],
+        "means": NotRequired[Annotated[list[str], "a config's two values in words, such as `7 days`, or empty"]],
     },
 )
 ChangedValue.__doc__ = "One value that an action changes."
@@ -21,6 +22,8 @@ class ActionPlan(TypedDict):
     digest: Annotated[str, "stands for the state that must not change"]
     offsets: Annotated[dict[str, int], "the offsets up to which the action applies"]
     deleted: Annotated[int | None, "the records that a topic's deletion or config deletes, if known; may grow a tenth"]
+    affected: Annotated[int | None, "the jobs, letters or schedules that the action changes"]
+    caveat: Annotated[str | None, "what the action leaves out"]
 
 
 class ActionResponse(TypedDict):
@@ -31,6 +34,9 @@ class ActionResponse(TypedDict):
     command: Annotated[str | None, "the equivalent `nebula` command; without `--yes` if it deletes records or offsets"]
     changes: Annotated[list[ChangedValue], "the changed values, at most 500"]
     warning: Annotated[str | None, "a consequence to consider first, such as the deletion of records"]
+    shortfall: Annotated[
+        str | None, "the end of `text`, if that says what is left undone of the selection or of the preview"
+    ]
     plan: Annotated[
         ActionPlan | None,
         "of a preview. With it as the parameter `plan`, the action does what was shown, or nothing and has status 412",
@@ -64,7 +70,7 @@ ACTIONS = {
     "topic-create": '`topic`, `partitions`, `replicas`, `configs` (`{"retention.ms": "3d"}`); only `topic` is required',
     "topic-configure": "`topic`, `configs`; `null` restores a default",
     "topic-grow": "`topic`, `partitions`: the new total",
-    "schedule-cancel": "`topic`, `id`",
+    "schedule-cancel": '`topic`, `id` (a string or `{"base64": "AP8="}`)',
     "topic-delete": "`topic`, and optionally its `id`, so that a later topic of that name is not deleted",
     "group-reset": '`group`, `topic`, `to`: `earliest`, `latest`, a Unix time, or an offset for each partition (`{"0": '
     "17}`). "

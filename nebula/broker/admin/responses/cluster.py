@@ -75,7 +75,7 @@ class PartitionCounts(TypedDict):
     """Partition counts, excluding internal topics."""
 
     total: Annotated[int, "all partitions"]
-    leaderless: Annotated[int, "partitions without a leader"]
+    leaderless: Annotated[int, "partitions without a leader, or without a quorum of reachable replicas"]
     behind: Annotated[int, "under-replicated partitions"]
     moving: Annotated[int, "partitions that are being reassigned"]
 

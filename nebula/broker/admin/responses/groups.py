@@ -82,9 +82,9 @@ class DeadLetterError(DeadLetterTopic):
 
     pattern: Annotated[
         str,
-        "the error with `#` for each number. If there are many errors, it is only the type, or empty for all others",
+        "the error with `#` for each number; empty if the row stands for all other errors in the topic",
     ]
-    error: Annotated[str, "the beginning of the newest letter's error"]
+    error: Annotated[str, "the beginning of the newest letter's error; empty with an empty `pattern`"]
     filter: Annotated[str, "the `error` of /api/jobs/GROUP that selects them; empty if there is none"]
     newest_ms: Annotated[int, "the time of the newest letter, in milliseconds since 1970"]
 
@@ -96,6 +96,7 @@ class JobError(TypedDict):
     error: Annotated[str, "the beginning of a recent one of these errors"]
     filter: Annotated[str, "the parameter `error` that selects them; empty if the row stands for all other errors"]
     jobs: Annotated[int, "the number of jobs"]
+    due: Annotated[int, "those of the retries that are due, and therefore count as ready jobs"]
 
 
 class FailureNumbers(TypedDict):
@@ -109,8 +110,10 @@ class FailureNumbers(TypedDict):
 class GroupFailures(FailureNumbers):
     """The failures of a group, with their errors."""
 
-    errors: Annotated[list[DeadLetterError], "the 20 most frequent errors, in the topics that you may read"]
-    retry_errors: Annotated[list[JobError], "the 20 most frequent errors of a queue's retries that you may read"]
+    errors: Annotated[list[DeadLetterError], "the 20 most frequent errors, and then a row for each topic's others"]
+    errors_incomplete: Annotated[str | None, "why `errors` do not add up to `dead_letters`; null if they do"]
+    retry_errors: Annotated[list[JobError], "the 20 most frequent errors of retries, and then a row for the others"]
+    retry_errors_incomplete: Annotated[str | None, "why those do not add up to `waiting_retries`; null if they do"]
     uncounted: Annotated[int, "partitions of dead letter topics whose letters may be missing from the counts"]
 
 
@@ -154,6 +157,15 @@ class RestrictionsRow(TypedDict):
     paused: Annotated[bool, "whether it is paused now"]
     paused_until_ms: Annotated[int | None, "the end of the pause, in milliseconds since 1970; null if it has none"]
     limits: Annotated[str, "its limits as text; empty without any"]
+    fair: Annotated[bool, "whether the keys of its jobs take turns"]
+
+
+class WorkerWaits(TypedDict):
+    """The partitions of a consumer group that have a `retry_offset`."""
+
+    sentences: Annotated[list[str], "for each: how many keys and records wait, and why, as far as its commit says so"]
+    undescribed: Annotated[int, "those that are left out: beyond 20, or because their commits could not be read"]
+    finished_is_exact: Annotated[bool, "false if their `finished` are upper bounds, which include transaction markers"]
 
 
 class GroupResponse(GroupSummary):
@@ -170,6 +182,7 @@ class GroupResponse(GroupSummary):
     queue: Annotated[QueueReport | None, "only for share groups"]
     restrictions: Annotated[RestrictionsRow | None, "only for share groups"]
     failures: Annotated[GroupFailures | None, "its dead letters and waiting retries"]
+    waiting: Annotated[WorkerWaits | None, "the keys that wait; not for share groups"]
 
 
 class TransactionRow(TypedDict):

@@ -49,7 +49,8 @@ class JobsResponse(TypedDict):
 
     counts: Annotated[JobTotals, "the number of jobs by state"]
     ready_is_exact: Annotated[bool, "false if the number of ready jobs is an upper bound, as above 1,000"]
-    errors: Annotated[list[JobError], "the 20 most frequent errors of retries, and those of dead letters"]
+    errors: Annotated[list[JobError], "for retries and for dead letters: the 20 most frequent errors, and the others"]
+    errors_incomplete: Annotated[str | None, "the failed jobs that `errors` leaves out; null if it has all"]
     keys: Annotated[list[KeyRow], "the keys with the most selected jobs in each state; see the parameter `top_keys`"]
     keys_incomplete: Annotated[str | None, "why `keys` may lack jobs; null if it has all"]
     letter_topics: Annotated[list[DeadLetterTopic], "the topics that hold its dead letters"]

@@ -67,7 +67,10 @@ class ApiPages(TypedDict):
         | INTERNAL,
     ]
     map: Annotated[PageResponse[MapResponse], INTERNAL]
-    rights: Annotated[PageResponse[AclsResponse], LIST | {"unused": "`1` lists only unused ACLs"}]
+    rights: Annotated[
+        PageResponse[AclsResponse],
+        LIST | {"unused": "`1` lists only unused ACLs", "user": "only the ACLs that name this user"},
+    ]
     users: Annotated[PageResponse[UsersResponse], LIST]
     may: Annotated[
         PageResponse[AccessCheckResponse],
@@ -102,7 +105,7 @@ class ApiDetailPages(TypedDict):
     schedules: Annotated[
         ItemResponse[TopicSchedulesResponse],
         {
-            "q": "only the schedule with this ID, and those of the next 1,000 whose ID contains it",
+            "q": "only the schedule with this ID, and those of the next 1,000 whose ID or key contains it",
             "recurring": "`1` lists only rules",
         },
     ]

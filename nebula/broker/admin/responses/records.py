@@ -53,8 +53,9 @@ class SearchProgress(TypedDict):
     bytes: Annotated[int, "bytes scanned so far"]
     of_records: Annotated[int, "an upper bound of the records to scan"]
     found: Annotated[int, "matching records"]
+    has_deleted: Annotated[bool, "whether the search began at a log start, and earlier records were deleted"]
     done: Annotated[bool, "whether this is the last line"]
-    why: Annotated[str | None, "why the search ended: `end`, `limit`, or an error"]
+    why: Annotated[str | None, "why the search ended: `end`, `limit`, or why records are missing"]
 
 
 class SearchLine(TypedDict, total=False):

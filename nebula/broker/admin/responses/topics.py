@@ -21,7 +21,7 @@ class TopicRow(TypedDict):
     published_bytes_per_s: Annotated[float | None, "bytes of those records"]
     read_per_s: Annotated[float | None, "records fetched"]
     last_record: Annotated[float | None, "the timestamp of the newest record"]
-    groups: Annotated[int, "the number of consumer groups that consume it"]
+    groups: Annotated[int | None, "the number of consumer groups that consume it; null if none is known, but some may"]
     lag: Annotated[int | None, "the highest lag among those groups, in records"]
 
 
@@ -73,6 +73,8 @@ class TopicResponse(TypedDict):
     state: Annotated[PartitionState, "the worst state among its partitions"]
     partitions: Annotated[list[TopicPartitionRow], "sorted by number"]
     groups: Annotated[list[TopicReader], "the groups that consume it, limited to those that you may see"]
+    groups_incomplete: Annotated[str | None, "why further groups may consume it; null if none does"]
+    id_window: Annotated[str | None, "for how long a repeated ID is recognized, in words; null without `configs`"]
     has_schedules: Annotated[bool, "whether it has a schedule topic"]
     may_publish: Annotated[bool, "whether you may publish to it from this console"]
     configs: Annotated[list[ConfigRow], "sorted by name; empty without `describe-configs`"]

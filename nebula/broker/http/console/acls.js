@@ -5,7 +5,7 @@ import { html, useState } from "./vendor/preact.js";
 import { clock, count } from "./format.js";
 import { api, ask, to, useRoute } from "./route.js";
 import { useWatch } from "./store.js";
-import { Ask, Command, List, Sheet, Sign, Tabs, Wrong } from "./ui.js";
+import { Ask, Choice, Command, List, Sheet, Sign, Tabs, Wrong } from "./ui.js";
 
 const DO = ["read", "write", "all", "create", "delete", "alter", "describe", "describe-configs", "alter-configs", "idempotent-write", "cluster-action", "create-tokens", "describe-tokens"];
 const KINDS = ["topic", "group", "cluster", "transactional-id", "token", "user"];
@@ -30,7 +30,7 @@ function May() {
   const { value: said, error } = useWatch(whole ? api("/api/may", trimmed(value)) : null);
   return html`<${Sheet} title="Check access"><${Asked} value=${value} change=${(name, to) => ask({ [name]: to })}
     more=${html`<label class="field"><span>Address</span><input value=${value.host} placeholder="any" onInput=${(e) => ask({ host: e.target.value })} /></label>`} />
-    <div aria-live="polite" style="margin-top:10px">${error ? html`<${Wrong} error=${error} />` : said && whole
+    <div id="check" aria-live="polite" style="margin-top:10px;min-height:160px">${error ? html`<${Wrong} error=${error} />` : said && whole
       ? html`<p class=${`note ${said.allowed && !said.other_hosts.length ? "ok" : "warn"}`} style="margin-bottom:8px"><b>${said.other_hosts.length ? "It depends on the address. In general," : said.allowed ? "Yes." : "No."} ${said.text}</b> ${said.why}</p>${said.command && html`<${Command} text=${said.command} />`}`
       : html`<p class="soft">Enter a user and a resource to see which ACL decides.</p>`}</div></${Sheet}>`;
 }
@@ -45,20 +45,24 @@ function Add({ close }) {
     <div class="row">${rule.kind !== "cluster" && tick("prefix", true, "Match the name as a prefix")}${tick("allow", false, "Deny")}</div></${Ask}>`;
 }
 
+/** Scroll to the access check, which a narrow window has below the list. */
+const showCheck = () => document.getElementById("check")?.scrollIntoView({ block: "center" });
+
 /** @param {{writes: boolean}} props */
 function Rules({ writes }) {
   const { query } = useRoute();
   const [open, setOpen] = useState(/** @type {any} */ (null));
   /** @type {import("./ui.js").Column[]} */
   const columns = [
-    { key: "right", name: "ACL", show: (row) => html`<${Sign} is=${row.allow ? "ok" : "bad"} word=${row.allow ? "" : "denied"} /> <a class="name" href=${to(["rights"], { user: row.user, do: row.do, kind: row.kind, name: row.name })}>${row.right}</a>` },
+    { key: "right", name: "ACL", show: (row) => html`<${Sign} is=${row.allow ? "ok" : "bad"} word=${row.allow ? "" : "denied"} /> <a class="name" onClick=${showCheck} href=${to(["rights"], { of: query.of, user: row.user, do: row.do, kind: row.kind, name: row.name })}>${row.right}</a>` },
     { key: "used", name: "Used", show: (row) => (row.used ? "yes" : row.used == null ? "unknown" : html`<b>never</b>`) },
     ...(writes ? [{ key: "x", name: html`<span class="aside">Remove</span>`, num: true, sorts: false, show: (row) => html`<button type="button" class="bare" onClick=${() => setOpen(row)} aria-label=${`Remove: ${row.right}`}>Remove…</button>` }] : []),
   ];
   const { value } = useWatch("/api/rights?rows=1");
   return html`<div class="row"><label class="row"><input type="checkbox" checked=${!!query.unused} onChange=${() => ask({ unused: query.unused ? null : 1, page: null })} />Only unused ACLs</label>
+      ${query.of && html`<${Choice} on change=${() => ask({ of: null, page: null })}>Only those of ${query.of}</${Choice}>`}
       ${writes && html`<button type="button" class="main end" onClick=${() => setOpen("add")}>Add an ACL</button>`}</div>
-    <${List} path="/api/rights" more=${{ unused: query.unused }} columns=${columns} id=${(row) => row.right} sort="right" what="ACLs" empty=${query.unused && value?.total ? "No ACL is known to be unused." : "There are no ACLs, so only super users have access."} />
+    <${List} path="/api/rights" more=${{ unused: query.unused, user: query.of }} columns=${columns} id=${(row) => row.right} sort="right" what="ACLs" empty=${query.of ? `No such ACL names ${query.of}.` : query.unused && value?.total ? "No ACL is known to be unused." : "There are no ACLs, so only super users have access."} />
     <p class="soft" style="margin-top:12px">${value?.used_since ? `“Never” means that the ACL has not decided any request since ${clock(value.used_since)}.` : "While a node is unreachable, it is unknown which ACLs it uses."}</p>
     ${open === "add" ? html`<${Add} close=${() => setOpen(null)} />`
       : open && html`<${Ask} title="Remove an ACL" name="right-remove" press="Remove" grave body=${open} close=${() => setOpen(null)} />`}`;
@@ -71,9 +75,9 @@ const limits = (quotas) => (quotas ? Object.entries(quotas).map(([name, value]) 
 
 /** @type {import("./ui.js").Column[]} */
 const USERS = [
-  { key: "user", name: "User", show: (row) => html`<a class="name" href=${to(["rights"], { q: `${row.user} may` })}>${row.user}</a>` },
+  { key: "user", name: "User", show: (row) => html`<a class="name" href=${to(["rights"], { of: row.user })}>${row.user}</a>` },
   { key: "rights", name: "ACLs", num: true, show: (row) => (row.super ? "all" : count(row.rights)) },
-  { key: "password", name: "Authentication", wide: true, show: (row) => (row.password ? "password" : "certificate") },
+  { key: "password", name: "Authentication", show: (row) => row.authentication || html`<b class="warn">no such user</b>` },
   { key: "quotas", name: "Quotas per node", sorts: false, show: (row) => limits(row.quotas) },
 ];
 

@@ -148,6 +148,8 @@ function App() {
   useEffect(() => void (known && get("/api/nodes").then(learnDoors, () => {})), [known]);
   const own = !cluster && error?.code === DENIED;
   const { value: me } = useWatch(own ? "/api/me" : null);
+  const access = cluster?.console || me;
+  const readOnly = access && !access.writes;
   const pages = own ? OWN.pages : PAGES.filter((each) => each.page !== "chaos" || cluster?.console?.chaos);
   const shown = pages.find((each) => each.page === page) || pages[0];
   const unknown = cluster && shown.page !== page;
@@ -167,7 +169,7 @@ function App() {
         <svg viewBox="0 0 24 24" aria-hidden="true"><path d=${icon} /></svg>${name}</a>`)}</nav>
       <${Search} box=${box} nodes=${cluster?.nodes || []} />${cluster && html`<${Seen} cluster=${cluster} />`}
       <button class="bare" onClick=${turn} aria-label=${`Switch to the ${theme === "dark" ? "light" : "dark"} theme`} title=${`Switch to the ${theme === "dark" ? "light" : "dark"} theme`}>${theme === "dark" ? "☀" : "☾"}</button></header>
-    ${cluster?.console?.open && html`<aside class="strip"><a href="#/rights">Open cluster</a>: anyone who can reach this port sees everything.</aside>`}
+    ${(access?.open || readOnly) && html`<aside class="strip">${access.open && html`<a href="#/rights">Open cluster</a>: anyone who can reach this port sees everything. `}${readOnly && html`Read-only: actions need <span class="nowrap">--console write</span>.`}</aside>`}
     <main ref=${main} tabindex="-1" class=${live.lost && cluster ? "stale" : ""}>
       ${cluster && live.lost && html`<p class="note bad" role="alert" style="margin-bottom:16px"><b>${cluster.seen_from} does not respond.</b> This page shows the state at ${clock(cluster.at)}. <${Others} cluster=${cluster} /></p>`}
       ${own ? html`<p class="soft" style="margin-bottom:16px">${me?.user ? html`Signed in as <b>${me.user}</b>. ` : ""}${error.text}</p>` : error && html`<${Wrong} error=${error} />`}

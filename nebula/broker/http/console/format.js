@@ -17,12 +17,12 @@ export function short(n) {
   return `${(n / size).toPrecision(3)} ${unit}`;
 }
 
-/** "212 MB". @param {number | null | undefined} n */
+/** "212 MiB", in the units of configs and of the nodes' messages. @param {number | null | undefined} n */
 export function bytes(n) {
   if (n == null || !Number.isFinite(n)) return "–";
-  const units = ["B", "kB", "MB", "GB", "TB", "PB"];
+  const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB"];
   let at = 0;
-  while (n >= 1000 && at < units.length - 1) [n, at] = [n / 1000, at + 1];
+  while (n >= 1024 && at < units.length - 1) [n, at] = [n / 1024, at + 1];
   return `${at && n < 100 ? n.toPrecision(n < 10 ? 2 : 3).replace(/\.0$/, "") : Math.round(n)} ${units[at]}`;
 }
 

@@ -12,6 +12,7 @@ import { Ask, Command, Copy, List, Sheet, Sign, State, Table, Tabs, Wrong, NoRig
 
 const Jobs = lazy(() => import("./jobs.js"), "Jobs");
 const Pause = lazy(() => import("./jobs.js"), "Pause");
+const WaitingKeys = lazy(() => import("./jobs.js"), "WaitingKeys");
 const KINDS = { share: "queue (share)" };
 const TREND = { rising: "↗ rising", falling: "↘ falling", steady: "→ steady" };
 
@@ -119,13 +120,13 @@ function Lag({ group, reset, resend }) {
       for (const at of partitions) readers.get(`${topic}-${at}`)?.push(nameOf(member)) || readers.set(`${topic}-${at}`, [nameOf(member)]);
   const who = (names) => (!names ? html`<span class="soft">unassigned</span>` : names.length > 2 ? plural(names.length, "member") : names.join(", "));
   return html`<div class="grid over group"><div class="stack"><${Members} group=${group} />
-      ${group.failures?.waiting_retries > 0 && html`<${Sheet} title="Waiting retries"><p><a href=${to(["groups", group.group, "jobs"], { state: "retrying" })}>${plural(group.failures.waiting_retries, "record")}</a> will be tried again. The workers' logs have the errors.</p></${Sheet}>`}
+      ${group.failures?.waiting_retries > 0 && html`<${WaitingKeys} group=${group} />`}
       ${group.failures?.dead_letters > 0 && html`<${DeadLetters} group=${group} resend=${resend} />`}
       <${Sheet} title="Partitions"><${Table} caption="Partitions" rows=${group.partitions} id=${(row) => `${row.topic}-${row.partition}`} columns=${[
         { key: "p", name: "Partition", show: (row) => html`<a class="name" href=${to(["topics", row.topic], { partition: row.partition, offset: row.committed, order: "oldest" })} title="The next records">${row.topic}-${row.partition}</a>` },
         { key: "committed", name: "Committed offset", num: count, wide: true }, { key: "end", name: "End offset", num: count, wide: true },
         { key: "lag", name: "Lag", num: count }, { key: "s", name: "Time lag", num: true, show: (row) => html`<${Behind} row=${row} />` },
-        ...(group.partitions.some((row) => row.retry_offset != null) ? [{ key: "retry", name: "Waits for a retry", show: (row) => row.retry_offset != null && html`<a href=${to(["topics", row.topic], { partition: row.partition, offset: row.retry_offset, order: "oldest" })}>offset ${count(row.retry_offset)}</a>${row.finished > 0 && html`<span class="soft">; ${plural(row.finished, "later record")} finished</span>`}` }] : []),
+        ...(group.partitions.some((row) => row.retry_offset != null) ? [{ key: "retry", name: "Waits for a retry", show: (row) => row.retry_offset != null && html`<a href=${to(["topics", row.topic], { partition: row.partition, offset: row.retry_offset, order: "oldest" })}>offset ${count(row.retry_offset)}</a>${row.finished > 0 && html`<span class="soft">; ${group.waiting?.finished_is_exact ? "" : "at most "}${plural(row.finished, "later record")} finished</span>`}` }] : []),
         { key: "m", name: "Member", wide: true, show: (row) => who(readers.get(`${row.topic}-${row.partition}`)) },
         ...(reset && !group.members.length ? [{ key: "r", name: "Offset", show: (row) => html`<button type="button" class="bare" aria-label=${`Set the offset of ${row.topic}-${row.partition}`} onClick=${() => reset(row)}>Set…</button>` }] : [])]} /></${Sheet}></div>
       <${Sheet} title="Lag in records" more=${group.history?.lag?.length > 1 ? `the last ${span(group.history.step_s * (group.history.lag.length - 1))}` : ""}>${group.history?.lag?.length > 1 ? html`<${Plot} name="Lag in records" values=${group.history.lag} step=${group.history.step_s} until=${group.at} high=${wide ? 260 : 150} />${group.history.lag.includes(null) && html`<p class="soft">The lag was not measured during the gaps, for example because no console was open.</p>`}` : html`<p class="soft">The graph appears after the first minute.</p>`}</${Sheet}>
@@ -134,7 +135,7 @@ function Lag({ group, reset, resend }) {
 
 /** @param {any} group */
 function summary({ queue, restrictions, topics, lag, seconds, trend, caught_up_in_s: soon }) {
-  if (queue) return `A queue (share group)${topics.length ? ` on ${topics.join(", ")}` : ""}${restrictions?.limits ? `, ${restrictions.limits}` : ""}`;
+  if (queue) return `A queue (share group)${topics.length ? ` on ${topics.join(", ")}` : ""}${restrictions?.fair ? ", whose keys take turns" : ""}${restrictions?.limits ? `, ${restrictions.limits}` : ""}`;
   if (!lag) return lag == null ? "The lag is not known." : "No lag";
   return `Lag of at most ${plural(lag, "record")}${seconds ? `, the oldest ${span(seconds)} old` : ""}${trend ? `, ${trend}` : ""}${soon ? `, caught up in about ${span(soon)}` : ""}`;
 }

@@ -3,16 +3,16 @@
 
 import { html, useEffect, useRef, useState } from "./vendor/preact.js";
 import { Opened } from "./content.js";
-import { clock, count, plural, printable, short, span } from "./format.js";
+import { clock, count, plural, printable, quoted, short, span } from "./format.js";
 import { ALL_GROUPS } from "./queues.js";
 import { api, ask, to, useRoute } from "./route.js";
 import { get, live } from "./store.js";
-import { Ask, Choice, Sheet, Sign, Table, Window, Wrong } from "./ui.js";
+import { Ask, Choice, Command, Incomplete, Sheet, Sign, Table, Window, Wrong } from "./ui.js";
 
 const POLL_MS = 2000;
 /** A longer request lengthens the pause no further, because the browser may have been suspended during it. */
 const MAX_DURATION_MS = 3000;
-const TOP_KEYS = 5;
+const [TOP_KEYS, WAITING_KEYS] = [5, 10];
 const STATES = ["running", "retrying", "dead", "ready"];
 const VERBS = { retry: "Run now", discard: "Discard", resend: "Send back" };
 
@@ -68,15 +68,30 @@ export function Pause({ group, paused, close }) {
 /** @param {number | null} ms @param {number} now */
 const due = (ms, now) => (ms == null ? "–" : ms / 1000 <= now ? "due" : `in ${span(ms / 1000 - now)}`);
 
-/** The actions that apply to jobs in a state. @param {any} group @param {string} state */
-const verbsOf = (group, state) => (state === "dead" ? ["resend"] : (group.queue && { retrying: ["retry", "discard"], ready: ["discard"] }[state]) || []);
+/** A consumer group's failed records. Each holds back the later ones of its key. @param {{group: any}} props */
+export function WaitingKeys({ group: { group, waiting, failures } }) {
+  const { value, error } = usePolled(`/api/jobs/${encodeURIComponent(group)}`, { state: "retrying", rows: WAITING_KEYS });
+  const list = (query) => to(["groups", group, "jobs"], query);
+  return html`<${Sheet} title="Keys that wait" more=${value?.next && `the first ${WAITING_KEYS}`}>
+    <p><a href=${list({ state: "retrying" })}>${plural(failures.waiting_retries, "record")}</a> will be tried again, and later records with the same key wait until then. The workers' logs have the errors.</p>
+    ${waiting?.sentences.map((text) => html`<p class="soft">${printable(text)}</p>`)}${waiting?.undescribed > 0 && html`<p class="soft">The keys of ${plural(waiting.undescribed, "partition")} are not counted here.</p>`}
+    <${Incomplete} why=${error?.text || value?.incomplete} />
+    ${value?.rows.length > 0 && html`<${Table} caption="Keys that wait" rows=${value.rows} id=${(row) => row.id} columns=${[
+      { key: "key", name: "Key", show: (row) => (row.key == null ? html`<span class="soft">${row.hidden ? "(hidden)" : "(no key)"}</span>` : html`<a class="key text" href=${list({ key: row.key })}>${row.key}</a>`) },
+      { key: "id", name: "Failed record", show: (row) => html`<a class="text" href=${list({ job: row.id, as: row.state })}>${row.id}</a>` },
+      { key: "attempts", name: "Failed attempts", num: count, wide: true },
+      { key: "next", name: "Next attempt", show: (row) => due(row.next_attempt_ms, value.at) }]} />`}</${Sheet}>`;
+}
+
+/** The actions that apply to jobs in a state. A consumer group's retries are in its workers. @param {any} group @param {string} state */
+const verbsOf = ({ queue, members }, state) => ({ dead: ["resend"], retrying: (queue || members.length) && ["retry", "discard"], ready: queue && ["discard"] })[state] || [];
 
 /** The actions that apply to a listed job. One that was released with a delay cannot be run early. @param {any} group @param {any} job */
-const verbsOfJob = (group, job) => verbsOf(group, job.state).filter((verb) => verb !== "retry" || job.stored_in.startsWith("__schedules."));
+const verbsOfJob = (group, job) => verbsOf(group, job.state).filter((verb) => verb !== "retry" || !group.queue || job.stored_in.startsWith("__schedules."));
 
 /** The jobs of an action, in words. @param {{verb: string, selection: any}} action */
 function describeSelection({ verb, selection: { jobs, error, key, state } }) {
-  const kind = verb === "resend" ? "dead letters" : state === "ready" ? "ready jobs" : verb === "discard" && key && !state ? "ready and retrying jobs" : "waiting retries";
+  const kind = verb === "resend" ? "dead letters" : state === "ready" ? "ready jobs" : verb === "discard" && (key || error) && !state ? "ready and retrying jobs" : "waiting retries";
   return jobs || (key || error ? `${kind} with this ${[key && "key", error && "error"].filter(Boolean).join(" and ")}` : `all ${kind}`);
 }
 
@@ -91,13 +106,22 @@ function Keys({ group, path, filters, buttons, onShown }) {
   if (!isShown) return null;
   const actions = (row) => row.key != null && buttons([...new Set(STATES.flatMap((one) => (row[one] ? verbsOf(group, one) : [])))], { key: row.key, error: filters.error }, filters.state);
   const number = (key, wide) => ({ key, name: key[0].toUpperCase() + key.slice(1), num: count, wide });
-  return html`<${Sheet} title="By key" more="the keys with the most jobs in each state">${value.keys_incomplete && html`<p class="note warn" role="status">${value.keys_incomplete}</p>`}
+  return html`<${Sheet} title="By key" more="the keys with the most jobs in each state"><${Incomplete} why=${value.keys_incomplete} />
     <${Table} caption="Jobs by key" rows=${value.keys} id=${(row) => String(row.key ?? "")} columns=${[
-      { key: "key", name: "Key", show: (row) => (row.key == null ? html`<span class="soft">(no key)</span>` : html`<a class="text" href=${to(["groups", group.group, "jobs"], { ...filters, key: row.key })}>${row.key}</a>`) },
+      { key: "key", name: "Key", show: (row) => (row.key == null ? html`<span class="soft">(no key)</span>` : html`<a class="key text" href=${to(["groups", group.group, "jobs"], { ...filters, key: row.key })}>${row.key}</a>`) },
       ...(group.queue ? [number("running", true)] : []), number("retrying"), number("dead"), number("ready"),
       { key: "oldest", name: "Oldest", wide: true, show: (row) => html`<span class="nowrap">${row.oldest_ms < 0 ? "–" : span(Math.max(0, value.at - row.oldest_ms / 1000))}</span>` },
       ...(buttons([], {}) && !filters.key ? [{ key: "actions", name: "Actions", below: true, show: actions }] : [])]} />
-    ${filters.key && html`<nav aria-label="Actions on this key">${actions(value.keys[0])}</nav>`}</${Sheet}>`;
+    ${filters.key && html`<nav aria-label="Actions on this key">${actions(value.keys[0])}</nav>`}
+    ${group.queue && !group.restrictions?.fair && value.keys.length > 1 && html`<${FairKeys} group=${group.group} writes=${!!buttons([], {})} />`}</${Sheet}>`;
+}
+
+/** The offer to let a queue's keys take turns. @param {{group: string, writes: boolean}} props */
+function FairKeys({ group, writes }) {
+  const [open, setOpen] = useState(false);
+  return html`<p class="row" style="margin:8px 0"><span class="soft">Jobs start in the order of their arrival, so one key's backlog delays the others.</span>${writes && html`<button type="button" onClick=${() => setOpen(true)}>Let keys take turns…</button>`}</p>
+    ${!writes && html`<${Command} text=${`nebula group alter ${quoted(group)} -c nebula.fair.keys=true`} />`}
+    ${open && html`<${Ask} title=${`Let the keys of ${group} take turns`} name="group-configure" press="Change" body=${{ group, configs: { "nebula.fair.keys": "true" } }} close=${() => setOpen(false)} />`}`;
 }
 
 /** @param {{group: any, path: string, id: string, state?: string, buttons: (verbs: string[], selection: object) => any}} props */
@@ -105,7 +129,7 @@ function Job({ group, path, id, state, buttons }) {
   const { value, error } = usePolled(path, { job: id, state });
   const job = value?.rows[0];
   const pair = (name, content) => content != null && html`<dt>${name}</dt><dd>${content}</dd>`;
-  const verbs = () => (group.queue || job.state === "dead" ? verbsOfJob(group, job) : ["discard"]);
+  const verbs = () => (group.queue || verbsOf(group, job.state).length ? verbsOfJob(group, job) : ["discard"]);
   return html`<${Window} title=${`Job ${id}`} close=${() => ask({ job: null, as: null })}>${error ? html`<${Wrong} error=${error} />`
     : !job ? html`<p class="soft">${value ? value.incomplete || "It was not found among the unfinished jobs." : "Searching…"}</p>`
     : html`<div class="form job"><dl class="pairs">${pair("State", job.state)}${pair("Failed attempts", job.attempts)}${pair("Worker", job.worker)}
@@ -139,22 +163,22 @@ export function Jobs({ group, writes }) {
   const verbs = verbsOf(group, state).filter((verb) => value?.rows.some((row) => verbsOfJob(group, row).includes(verb)));
   const { key: chosen, error: filter } = action?.selection || {};
   return html`<div class="grid jobs">${errors.length > 0 && html`<${Sheet} title="By error" more="# stands for any number"><${Table} caption="Jobs by error" rows=${errors} id=${(row) => row.state + row.filter} columns=${[
-      { key: "error", name: "Last error", show: (row) => (row.filter ? html`<a class="text" title=${printable(row.error)} href=${to(["groups", group.group, "jobs"], { state: row.state, error: row.filter })}>${printable(row.filter.replace(/^=/, ""))}</a>` : "Other errors") },
-      { key: "state", name: "State", show: (row) => row.state }, { key: "jobs", name: "Jobs", num: count },
-      ...(writes ? [{ key: "actions", name: "Actions", below: true, show: (row) => row.filter && buttons(verbsOf(group, row.state), { error: row.filter }) }] : [])]} /></${Sheet}>`}
+      { key: "error", name: "Last error", show: (row) => (row.filter ? html`<a class="text" title=${printable(row.error)} href=${to(["groups", group.group, "jobs"], { state: row.due ? null : row.state, error: row.filter })}>${printable(row.filter.replace(/^=/, ""))}</a>` : "Other errors") },
+      { key: "state", name: "State", show: (row) => (row.due ? `${row.state}, ${count(row.due)} due` : row.state) }, { key: "jobs", name: "Jobs", num: count },
+      ...(writes ? [{ key: "actions", name: "Actions", below: true, show: (row) => row.filter && buttons(verbsOf(group, row.state), { error: row.filter }) }] : [])]} /><${Incomplete} why=${value.errors_incomplete} usual /></${Sheet}>`}
     <${Keys} key=${changes} group=${group} path=${path} filters=${{ state, error: wanted, key }} buttons=${buttons} onShown=${revealList} />
     <${Sheet} title="Unfinished jobs"><form class="row" ref=${list} style="scroll-margin-top:120px" onSubmit=${(e) => (e.preventDefault(), show({}))}>
         <span class="views" role="group" aria-label="State">${["", ...STATES].filter((one) => one !== "running" || group.queue).map((one) => html`<button type="button" aria-pressed=${String(one === (state || ""))} onClick=${() => show({ state: one })}>${one ? `${one} ${one === "ready" && value?.counts.ready && !value.ready_is_exact ? "at most " : ""}${short(value?.counts[one])}` : "all"}</button>`)}</span>
         ${search("error", "Error contains", wanted)}${search("key", "Key", key)}
         ${typed != null ? html`<button>Search</button>` : !key && buttons(verbs, wanted ? { error: wanted } : { all: true }, state)}</form>
-      ${!current ? html`<p class="empty">Loading…</p>` : error ? html`<${Wrong} error=${error} />` : html`${value.incomplete && html`<p class="note warn" role="status">${value.incomplete}</p>`}
+      ${!current ? html`<p class="empty">Loading…</p>` : error ? html`<${Wrong} error=${error} />` : html`<${Incomplete} why=${value.incomplete} />
         ${value.rows.length ? html`<${Table} caption="Jobs" rows=${value.rows} id=${(row) => String(value.rows.indexOf(row))} columns=${[
           { key: "id", name: "Job", show: (row) => html`<button type="button" class="linked" onClick=${() => ask({ job: row.id, as: row.state })}><span class="nowrap">${row.id}</span></button>` },
-          ...(value.rows.some((row) => row.key != null) ? [{ key: "key", name: "Key", wide: true, show: (row) => html`<span class="text">${row.key}</span>` }] : []),
+          ...(value.rows.some((row) => row.key != null) ? [{ key: "key", name: "Key", wide: true, show: (row) => html`<span class="key text">${row.key}</span>` }] : []),
           { key: "state", name: "State", show: (row) => row.state }, { key: "attempts", name: "Failed attempts", num: count, wide: true },
           { key: "next", name: "Next attempt", wide: true, show: (row) => html`<span class="nowrap">${due(row.next_attempt_ms, value.at)}</span>` },
           { key: "preview", name: "Value", wide: true, show: (row) => html`<span class="mono text">${row.hidden ? "(hidden)" : printable(row.preview)}</span>` },
-          { key: "error", name: "Last error", show: (row) => html`<span class="text">${printable(row.error)}</span>` }]} />` : html`<p class="empty">No job was found.</p>`}
+          { key: "error", name: "Last error", show: (row) => html`<span class="text">${printable(row.error)}</span>` }]} />` : html`<p class="empty">${value.incomplete ? "No other job was found." : "No job was found."}</p>`}
         ${(cursor || value.next) && html`<nav class="row" aria-label="Pages of the list"><button type="button" disabled=${!cursor} onClick=${() => show({})}>First</button>
           <button type="button" disabled=${!value.next} onClick=${() => show({ cursor: value.next })}>Next</button></nav>`}`}</${Sheet}></div>
     ${job && html`<${Job} key=${job} group=${group} path=${path} id=${job} state=${as} buttons=${buttons} />`}

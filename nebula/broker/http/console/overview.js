@@ -34,7 +34,7 @@ function Rates({ cluster }) {
     <${Fact} name="Read" value=${short(rates.read_per_s)} unit="records/s" values=${history.read_per_s} large=${large("Read", history.read_per_s)} />
     <${Fact} name="Produce latency" value=${rates.ack_ms == null ? "–" : span(rates.ack_ms / 1000)} values=${history.ack_ms} large=${large("Produce latency", history.ack_ms, (ms) => span((ms ?? 0) / 1000))} />
     <${Fact} name="Highest lag" value=${worst ? (worst.seconds == null ? short(worst.records) : span(worst.seconds)) : cluster.groups_incomplete ? "–" : "none"}
-      more=${worst ? html`<a href=${to(["groups", worst.group])}>${worst.group}</a>, ${plural(worst.records, "record")}` : cluster.groups_incomplete || "No group has lag."} />
+      more=${worst ? html`<a href=${to(["groups", worst.group])}>${worst.group}</a>, at most ${plural(worst.records, "record")}. ${cluster.groups_incomplete}` : cluster.groups_incomplete || "No group has lag."} />
   </dl></${Sheet}>`;
 }
 

@@ -4,7 +4,7 @@
 import { html, useState } from "./vendor/preact.js";
 import { clock, count, plural, printable, quoted, short, span } from "./format.js";
 import { to } from "./route.js";
-import { Ask, Choice, Command, Sheet, Table, lazy } from "./ui.js";
+import { Ask, Choice, Command, Incomplete, Sheet, Table, lazy } from "./ui.js";
 
 const RetryErrors = lazy(() => import("./jobs.js"), "RetryErrors");
 
@@ -29,13 +29,12 @@ const errorColumns = (group) => [
 /** A group's dead letters by topic and by error. @param {{group: any, resend?: (topic: string) => void}} props */
 export function DeadLetters({ group: { group, queue, failures }, resend }) {
   const { dead_letters: total, uncounted, topics, errors } = failures;
-  const unlisted = total - errors.reduce((sum, row) => sum + row.letters, 0);
   return html`<${Sheet} title="Dead letters" more=${uncounted ? `${plural(uncounted, "partition")} not counted` : ""}>
     ${topics.map(({ topic, letters }) => html`<p class="row" style="margin-bottom:8px"><span><a href=${to(["topics", topic])}>${topic}</a> holds ${plural(letters, "dead letter")} of this group.</span>
       ${resend && html`<button type="button" onClick=${() => resend(topic)}>Send back…</button>`}</p>
       ${!resend && html`<${Command} text=${`nebula topic resend ${topic} --group ${quoted(group)} --yes`} />`}`)}
     ${errors.length > 0 && html`<${Table} caption="Dead letters by error" columns=${errorColumns(group)} rows=${errors} id=${(row) => `${row.topic} ${row.pattern}`} />`}
-    ${unlisted > 0 && html`<p class="soft">The errors of ${plural(unlisted, "letter")} are not listed${errors.length ? "" : ", because you may not read them here"}.</p>`}
+    <${Incomplete} why=${failures.errors_incomplete} usual />
     ${!total && html`<p class="soft">${uncounted ? "None was found so far." : "None is waiting to be sent back."}</p>`}
     ${queue && !queue.dead_letter_topic && html`<p class="soft" style="margin:8px 0">Jobs that the broker gives up are not recorded${queue.given_up ? `: ${count(queue.given_up)} under the current leaders` : ""}. To keep them in a topic:</p>
       <${Command} text=${`nebula group alter ${quoted(group)} --unset errors.deadletterqueue.topic.name`} />`}</${Sheet}>`;
@@ -52,7 +51,7 @@ export function Queue({ group, resend }) {
         ${fact("Ready", "ready", counted ? queue.ready : null, `${queue.ready && !queue.ready_is_exact ? "at most; " : ""}${group.restrictions?.paused ? "held back by the pause" : group.trouble && group.members.length ? "due, but not acquired" : "waiting for a worker"}`)}${fact("Running", "running", counted ? queue.running : null, `acquired by ${plural(group.members.length, "worker")}`)}
         ${fact("Waiting retries", "retrying", failures.waiting_retries, onlyDelayed ? `the next is due in ${span(queue.next_due_s)}` : "failed or postponed")}
         ${fact("Dead letters", "dead", failures.dead_letters || (failures.uncounted ? null : 0), `${failures.uncounted ? "or more; " : ""}failed for good, and not sent back`)}</dl>
-      ${failures.retry_errors?.length > 0 && html`<${RetryErrors} rows=${failures.retry_errors} list=${list} />`}</${Sheet}>
+      ${failures.retry_errors?.length > 0 && html`<${RetryErrors} rows=${failures.retry_errors} list=${list} />`}<${Incomplete} why=${failures.retry_errors_incomplete} usual /></${Sheet}>
     <${DeadLetters} group=${group} resend=${resend} />
     ${counted && html`<${Sheet} title="Partitions"><${Table} caption="Jobs by partition" rows=${queue.partitions} id=${(row) => `${row.topic}-${row.partition}`} columns=${[
       { key: "partition", name: "Partition", show: (row) => html`<a class="name" href=${to(["topics", row.topic], { partition: row.partition })}>${row.topic}-${row.partition}</a>` },

@@ -6,7 +6,7 @@ import { Opened, SchemaLink, isComplete } from "./content.js";
 import { bytes, clock, count, local, printable, short } from "./format.js";
 import { api, ask, useRoute } from "./route.js";
 import { filterOf, useSearch } from "./search.js";
-import { Wrong } from "./ui.js";
+import { Incomplete, Wrong } from "./ui.js";
 
 /** @typedef {import("./search.js").Found} Found */
 
@@ -89,11 +89,11 @@ function Row({ record, query, errors, again, resend }) {
     ${open && html`<tr class="at"><td colspan=${errors ? 6 : 5}><${Details} record=${record} again=${again} resend=${resend} /></td></tr>`}`;
 }
 
-/** @param {{found: number, searched: any, oldest: boolean, busy: boolean, live: boolean, uncommitted: boolean, stop: () => void, refresh: () => void}} props */
-const Progress = ({ found, searched, oldest, busy, live, uncommitted, stop, refresh }) => html`<div class="row" style="min-height:40px;padding:6px 0"><span role="status" class="soft">
-    ${searched ? `Searched ${searched.why === "end" ? `all ${short(searched.records)}` : `${short(searched.records)} of up to ${short(searched.of_records)}`} ${searched.why === "end" && searched.records === 1 ? "record" : "records"}, ${bytes(searched.bytes)}: ${busy && !found ? "nothing yet" : searched.why === "limit" ? `the ${oldest ? "oldest" : "newest"} ${count(found)} are shown` : `${count(found)} found`}` : busy ? "Searching…" : `${count(found)} found`}${live && busy ? ", waiting for new ones" : ""}</span>
+/** @param {{found: number, searched: any, oldest: boolean, busy: boolean, live: boolean, uncommitted: boolean, folded: boolean, stop: () => void, refresh: () => void}} props */
+const Progress = ({ found, searched, oldest, busy, live, uncommitted, folded, stop, refresh }) => html`<div class="row" style="min-height:40px;padding:6px 0"><span role="status" class="soft">
+    ${searched ? `Searched ${searched.why === "end" ? `all ${short(searched.records)}` : `${short(searched.records)}${searched.done && searched.why !== "limit" ? "" : ` of up to ${short(searched.of_records)}`}`} ${searched.why === "end" && searched.records === 1 ? "record" : "records"}, ${bytes(searched.bytes)}: ${busy && !found ? "nothing yet" : searched.why === "limit" ? `the ${oldest ? "oldest" : "newest"} ${count(found)} are shown` : `${count(found)} found`}` : busy ? "Searching…" : `${count(found)} found`}${live && busy ? ", waiting for new ones" : ""}</span>
   <button type="button" onClick=${busy ? stop : refresh}>${busy ? "Stop" : "Refresh"}</button>
-  <label class="row end soft"><input type="checkbox" style="min-height:0" checked=${uncommitted} onChange=${() => ask({ uncommitted: uncommitted ? null : 1 })} />Include aborted and open transactions</label></div>`;
+  <label class=${`row end soft ${folded ? "wide" : ""}`}><input type="checkbox" style="min-height:0" checked=${uncommitted} onChange=${() => ask({ uncommitted: uncommitted ? null : 1 })} />Include aborted and open transactions</label></div>`;
 
 /** Keep the item that the user is viewing while other data changes. @param {{topic: string, partitions: number, published: number} & Writes} props */
 export function Records({ topic, partitions, published, again, resend }) {
@@ -103,6 +103,7 @@ export function Records({ topic, partitions, published, again, resend }) {
   const { found, searched, busy, error, stop } = useSearch(topic, filter, round + published);
   const narrow = ["key", "value", "header", "from", "to", "partition"].some((name) => filter[name]);
   const more = !busy && searched?.why === "limit";
+  const failed = searched?.why && !["end", "limit"].includes(searched.why);
   const errors = found.some(errorOf);
   const limit = Number(filter.limit || 100);
   const [expanded, setExpanded] = useState(false);
@@ -113,11 +114,11 @@ export function Records({ topic, partitions, published, again, resend }) {
       <${When} name="from" label="From" choices=${SINCE} /><${When} name="to" label="To" choices=${[["", "now"]]} />
       <label class="field"><span>Partition</span><select value=${query.partition || ""} onChange=${(e) => ask({ partition: e.target.value, open: null })}><option value="">all</option>${Array.from({ length: partitions }, (_, at) => html`<option value=${at}>${at}</option>`)}</select></label>
       <button type="button" aria-pressed=${query.live ? "true" : "false"} onClick=${() => ask({ live: query.live ? null : 1 })}>Live</button></form>
-    <${Progress} found=${found.length} searched=${searched} oldest=${filter.order === "oldest"} busy=${busy} live=${!!query.live} uncommitted=${!!query.uncommitted} stop=${stop} refresh=${() => setRound(round + 1)} />
-    ${error && html`<${Wrong} error=${error} />`}${searched?.done && searched.why && !["end", "limit"].includes(searched.why) && html`<p class="note warn">${searched.why}</p>`}
+    <${Progress} found=${found.length} searched=${searched} oldest=${filter.order === "oldest"} busy=${busy} live=${!!query.live} uncommitted=${!!query.uncommitted} folded=${!expanded} stop=${stop} refresh=${() => setRound(round + 1)} />
+    ${error && html`<${Wrong} error=${error} />`}<${Incomplete} why=${failed && searched.why} />
     ${found.length > 0 && html`<div class="wrap"><table class=${errors ? "records letters" : "records"}><caption class="aside">Records of ${topic}</caption><thead><tr><th scope="col">Time</th><th scope="col" class="num wide">Part.</th><th scope="col" class="num wide">Offset</th><th scope="col">Key</th><th scope="col" class=${errors ? "value wide" : "value"}>Value</th>${errors && html`<th scope="col" class="error">Error</th>`}</tr></thead>
       <tbody>${found.map((record) => html`<${Row} key=${nameOf(record)} record=${record} query=${query} errors=${errors} again=${again} resend=${resend} />`)}</tbody></table></div>
       <p class="row" style="margin-top:12px">${more && html`<button type="button" onClick=${() => ask({ limit: Math.min(10000, limit * 3) })}>Show more</button>`}
-        ${[["csv", "CSV"], ["json", "JSON lines"]].map(([form, said]) => html`<a class="button" download href=${api("/api/records", { topic, ...filter, limit: null, live: null, uncommitted: null, download: form }).slice(1)}>Download ${said}</a>`)}${filter.uncommitted && html`<span class="soft">Downloads have only committed records.</span>`}</p>`}
-    ${!found.length && !busy && !error && html`<p class="empty">${filter.live ? "No record has arrived." : searched && !searched.done ? "Nothing was found before the search was stopped." : narrow ? `No record matches.${filter.from || filter.to ? " Check the time range." : ""}` : searched?.of_records ? "It has no committed records." : "This topic has no records yet."}</p>`}`;
+        ${[["csv", "CSV"], ["json", "JSON lines"]].map(([form, said]) => html`<a class="button" download href=${api("/api/records", { topic, ...filter, limit: null, live: null, uncommitted: null, download: form }).slice(1)}>Download ${said}</a>`)}<span class="soft">${filter.uncommitted && "Downloads have only committed records. "}A CSV file takes its columns from the first 1,000 records; later fields are in “other fields”.</span></p>`}
+    ${!found.length && !busy && !error && !failed && html`<p class="empty">${filter.live ? "No record has arrived." : searched && !searched.done ? "Nothing was found before the search was stopped." : narrow ? `No record matches.${filter.from || filter.to ? " Check the time range." : ""}` : searched?.of_records ? "It has no committed records." : searched?.has_deleted ? "All its records have been deleted." : filter.offset ? "No record follows this offset." : "This topic has no records yet."}</p>`}`;
 }

@@ -41,13 +41,18 @@ export function changes(past) {
   return found;
 }
 
-/** The map after the changes up to a moment. @param {any} past @param {Change[]} made @param {number} until */
-function replay(past, made, until) {
+/** The map after the changes up to a moment. A node without history for it may have been down, so its leaderships are unknown. @param {any} past @param {Change[]} made @param {number} until */
+export function replay(past, made, until) {
   const topics = structuredClone(past.map.topics);
   for (const { event, topic, at, leader } of made) {
     if (event.ts > until) break;
     topics[topic].leaders = put(topics[topic].leaders, at, leader);
     topics[topic].states = put(topics[topic].states, at, leader === "!" ? "!" : "+");
+  }
+  const unheard = past.gaps.filter((gap) => gap.from <= until && gap.until >= until).map((gap) => LETTERS[past.map.nodes.indexOf(gap.node)]);
+  for (const topic of Object.values(topics)) {
+    topic.leaders = topic.leaders.replace(/./g, (leader) => (unheard.includes(leader) ? "?" : leader));
+    topic.states = topic.states.replace(/./g, (state, at) => (topic.leaders[at] === "?" ? "-" : state));
   }
   return { nodes: past.map.nodes, topics };
 }

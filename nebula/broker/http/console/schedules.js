@@ -2,7 +2,7 @@
 /** Scheduled records: the topics that have some, and the schedules of one topic. */
 
 import { html, useRef, useState } from "./vendor/preact.js";
-import { clock, count, plural, quoted, span } from "./format.js";
+import { clock, count, plural, printable, quoted, span } from "./format.js";
 import { api, ask, to, useRoute } from "./route.js";
 import { useWatch } from "./store.js";
 import { Ask, Choice, Command, Copy, HealthProblems, List, State, Table, TopicTabs, Wrong } from "./ui.js";
@@ -44,10 +44,16 @@ const TOPICS = [
   { key: "next_due_ms", name: "First due", num: moment, wide: true },
 ];
 
-/** A tab of a topic's page. @param {{name: string, writes: boolean}} props */
+/** A tab of a topic's page. The dialog outlasts the list, which a delivery may empty. @param {{name: string, writes: boolean}} props */
 export function TopicSchedules({ name, writes }) {
+  const [row, choose] = useState(/** @type {any} */ (null));
+  return html`<${Pending} name=${name} cancel=${writes ? choose : undefined} />
+    ${row && html`<${Ask} title=${`Cancel ${row.id}`} name="schedule-cancel" press="Cancel the schedule" grave body=${{ topic: name, id: row.id_base64 ? { base64: row.id_base64 } : row.id }} close=${() => choose(null)} />`}`;
+}
+
+/** @param {{name: string, cancel?: (row: any) => void}} props */
+function Pending({ name, cancel }) {
   const { query } = useRoute();
-  const [cancelling, setCancelling] = useState(/** @type {string | null} */ (null));
   const { value, error } = useWatch(api(`/api/schedules/${encodeURIComponent(name)}`, { recurring: query.recurring, q: query.q }));
   const kept = useRef(null); // the filter keeps its focus while another list loads
   if (error) return html`<${Wrong} error=${error} />`;
@@ -60,16 +66,17 @@ export function TopicSchedules({ name, writes }) {
       <div class="fact"><dt>Delivery</dt><dd>${state(topic)}</dd></div>
       <div class="fact"><dt>Pending</dt><dd>${count(topic.pending)}</dd><dd class="more">neither delivered nor cancelled</dd></div>
       <div class="fact"><dt>Due</dt><dd>${count(topic.due)}</dd>${topic.due > 0 && html`<dd class="more">late by up to ${span(topic.late_s)}</dd>`}</div></dl>
-    <div class="row" style="margin-bottom:8px"><input type="search" aria-label="ID contains" placeholder="ID contains" value=${query.q || ""} onInput=${(e) => ask({ q: e.target.value })} />
+    <div class="row" style="margin-bottom:8px"><input type="search" aria-label="ID or key contains" placeholder="ID or key contains" value=${query.q || ""} onInput=${(e) => ask({ q: e.target.value })} />
       <${Choice} on=${!!query.recurring} change=${(on) => ask({ recurring: on ? 1 : null })}>Only recurring</${Choice}></div>
-    ${query.q && topic.pending > SEARCHED && html`<p class="soft" style="margin-bottom:8px">A whole ID is found among all schedules, and a part of one among the first ${count(SEARCHED)}. You can also <a href=${to(["topics", `__schedules.${name}`], { key: query.q })}>search the log</a>, which has delivered ones too.</p>`}
-    ${cancelling != null && html`<${Ask} title=${`Cancel ${cancelling}`} name="schedule-cancel" press="Cancel the schedule" grave body=${{ topic: name, id: cancelling }} close=${() => setCancelling(null)} />`}
+    ${query.q && topic.pending > SEARCHED && html`<p class="soft" style="margin-bottom:8px">A whole ID is found among all schedules, and a part of one or a key among the first ${count(SEARCHED)}. You can also <a href=${to(["topics", `__schedules.${name}`], { key: query.q })}>search the log</a>, which has delivered ones too.</p>`}
     ${topic.next.length > 0 ? html`<${Table} caption=${`Schedules of ${name}`} rows=${topic.next} id=${(row) => row.offset} columns=${[
         { key: "id", name: "ID", show: (row) => html`<a class="name" href=${link(row)}>${row.id}</a>` },
+        { key: "key", name: "Key", show: (row) => html`<span class="key text">${row.key}</span>` },
+        { key: "preview", name: "Value", wide: true, show: (row) => html`<span class="mono text">${printable(row.preview)}</span>` },
         { key: "due_ms", name: "Due at", num: moment },
-        { key: "rule", name: "Recurs", show: rule },
+        ...(topic.next.some((row) => row.cron || row.every_ms) ? [{ key: "rule", name: "Recurs", show: rule }] : []),
         { key: "offset", name: "Offset", num: count, wide: true },
-        { key: "cancel", name: "Action", show: (row) => (writes ? html`<button type="button" aria-label=${`Cancel ${row.id}`} onClick=${() => setCancelling(row.id)}>Cancel…</button>`
+        { key: "cancel", name: "Action", show: (row) => (cancel ? html`<button type="button" aria-label=${`Cancel ${row.id}`} onClick=${() => cancel(row)}>Cancel…</button>`
           : html`<${Copy} text=${`nebula schedule cancel ${quoted(name)} ${quoted(row.id)}`}>Copy cancel command</${Copy}>`) }]} />
       ${topic.pending > topic.next.length && html`<p class="soft" style="margin:12px 0">These are ${count(topic.next.length)} of ${plural(topic.pending, "schedule")}.</p>`}`
       : query.q || query.recurring ? html`<p class="empty">No schedule matches.</p>`

@@ -9,7 +9,7 @@ import { live } from "./store.js";
  * @typedef {{kind: string, text: string, bytes: number, cut: boolean, base64?: string, schema?: number | string}} Content
  * @typedef {{topic: string, partition: number, offset: number, ts: number, key: Content | null, value: Content | null,
  *   headers: {name: string, value: Content | null}[], transaction?: string | null}} Found
- * @typedef {{records: number, bytes: number, of_records: number, found: number, done: boolean, why: string | null}} Searched
+ * @typedef {{records: number, bytes: number, of_records: number, found: number, has_deleted: boolean, done: boolean, why: string | null}} Searched
  */
 
 /** The records that a live search keeps. */

@@ -177,7 +177,7 @@ const unreachable = (doubt = "") => {
 /** @param {string} path @param {AbortSignal} [signal] */
 export const get = (path, signal) => fetch(path.slice(1), { signal }).catch(signal ? undefined : () => unreachable()).then(read);
 
-/** Change something. @param {string} name @param {object} body @returns {Promise<{done: boolean, text: string, command: string, changes?: any[], plan: object | null}>} */
+/** Change something. @param {string} name @param {object} body @returns {Promise<{done: boolean, text: string, command: string, changes?: any[], shortfall?: string | null, plan: object | null}>} */
 export const act = (name, body) =>
   fetch(`api/actions/${name}`, {
     method: "POST", headers: { "content-type": "application/json", "x-nebula-console": "1" }, body: JSON.stringify(body),

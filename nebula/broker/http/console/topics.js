@@ -8,7 +8,7 @@ import { Resend } from "./queues.js";
 import { Records } from "./records.js";
 import { ask, to, useRoute } from "./route.js";
 import { get, useWatch } from "./store.js";
-import { Ask, Command, List, State, Table, Tabs, TopicTabs, HealthProblems, Who, Window, Wrong, NoRight, lazy } from "./ui.js";
+import { Ask, Command, Incomplete, List, State, Table, Tabs, TopicTabs, HealthProblems, Who, Window, Wrong, NoRight, lazy, useWide } from "./ui.js";
 
 /** Whether a topic has one of the names that dead letter topics have by default. @param {string} topic */
 const holdsDeadLetters = (topic) => topic.startsWith("dlq.") || topic.endsWith("-dead");
@@ -23,11 +23,11 @@ const COLUMNS = [
   { key: "state", name: "State", show: (row) => html`<${State} is=${row.state} />` },
   { key: "partitions", name: "Partitions", num: count, wide: true },
   { key: "records", name: "Offsets", num: short },
-  { key: "bytes", name: "Size", num: bytes, wide: true },
+  { key: "bytes", name: "Size per replica", num: bytes, wide: true },
   { key: "published_per_s", name: "Published/s", num: short, wide: true },
   { key: "read_per_s", name: "Read/s", num: short, wide: true },
   { key: "last_record", name: "Last record", num: true, wide: true, show: (row) => (row.last_record == null ? "–" : clock(row.last_record)) },
-  { key: "lag", name: "Highest lag", num: true, wide: true, show: (row) => (row.groups ? short(row.lag) : html`<span class="soft">no group</span>`) },
+  { key: "lag", name: "Highest lag", num: true, wide: true, show: (row) => (row.groups !== 0 ? short(row.lag) : html`<span class="soft">no group</span>`) },
 ];
 
 /** @param {{close: () => void}} props */
@@ -62,10 +62,10 @@ const Partitions = ({ topic }) => html`<${Table} caption=${`Partitions of ${topi
   { key: "published_per_s", name: "Published/s", num: short, wide: true }]} />`;
 
 /** @param {{topic: any}} props */
-const Groups = ({ topic }) => topic.groups.length ? html`<${Table} caption=${`Groups that read ${topic.topic}`} rows=${topic.groups} id=${(row) => row.group} columns=${[
+const Groups = ({ topic }) => topic.groups.length || topic.groups_incomplete ? html`<${Incomplete} why=${topic.groups_incomplete && `${topic.groups_incomplete} So it is unknown whether ${topic.groups.length ? "further" : "any"} groups read this topic.`} />${topic.groups.length > 0 && html`<${Table} caption=${`Groups that read ${topic.topic}`} rows=${topic.groups} id=${(row) => row.group} columns=${[
   { key: "group", name: "Group", show: (row) => html`<a class="name" href=${to(["groups", row.group])}>${row.group}</a>` },
   { key: "lag", name: "Lag", num: count },
-  { key: "seconds", name: "Time lag", num: span }]} />`
+  { key: "seconds", name: "Time lag", num: span }]} />`}`
   : html`<div class="empty"><p>No group reads this topic.</p><${Command} text=${`nebula topic consume ${quoted(topic.topic)} -g my-group`} /></div>`;
 
 /** @param {{topic: any, writes: boolean}} props */
@@ -125,8 +125,8 @@ function Topic({ name, tab, cluster }) {
   const source = config("nebula.mirror").split("/")[0];
   return html`<div class="title"><h1>${name}</h1><small>${plural(partitions, "partition")} on ${plural(topic.replicas, "node")}, <span title="Transactions and scheduled deliveries also take offsets for their markers.">${sum("records") === 1 ? "1 offset" : `${short(sum("records"))} offsets`}</span>, ${bytes(sum("bytes"))}${tiered ? " on disk" : ""}, ${short(sum("published_per_s"))} published/s</small>
       ${topic.state !== "ok" && html`<${State} is=${topic.state} />`}<span class="row" style="margin-left:auto">${publishes && html`<button type="button" class="main" onClick=${() => (setLike(null), setOpen("publish"))}>Publish</button>`}${writes && holdsDeadLetters(name) && html`<button type="button" onClick=${() => setOpen("resend")}>Send back…</button>`}<button type="button" onClick=${() => setOpen("copy")}>Copy as…</button></span></div>
-    ${cluster.troubles && html`<${HealthProblems} rows=${cluster.troubles.filter(({ kind, about }) => (kind === "restore" ? about === name : kind === "transaction" && about.replace(/-\d+$/, "") === name))} />`}
-    <${Lifetime} key=${JSON.stringify(topic.configs)} name=${name} />
+    ${cluster.troubles && html`<${HealthProblems} rows=${cluster.troubles.filter(({ kind, about }) => (["restore", "id_window"].includes(kind) ? about === name : kind === "transaction" && about.replace(/-\d+$/, "") === name))} />`}
+    <${Lifetime} key=${JSON.stringify(topic.configs)} name=${name} ids=${topic.id_window} />
     ${source && html`<p class="note" style="margin-bottom:16px">This topic is a mirror of ${cluster.troubles ? html`<a href=${to(["mirrors", source])}>${source}</a>` : source}. It accepts producers once the mirror is promoted.</p>`}
     <${Tabs} label=${name} at=${tab} tabs=${TABS.filter(([one]) => (one !== "tiers" || tiered) && (one !== "schedules" || topic.has_schedules)).map(([one, said]) => [one, said, to(["topics", name, ...(one === "records" ? [] : [one])])])} />
     ${tab === "partitions" ? html`<${Partitions} topic=${topic} />${writes && !topic.internal && html`<p style="margin-top:20px"><button type="button" onClick=${() => setOpen("grow")}>Add partitions…</button></p>`}` : tab === "schedules" ? html`<${TopicSchedules} name=${name} writes=${writes} />` : tab === "tiers" ? html`<${TopicTiers} name=${name} cluster=${cluster} />` : tab === "groups" ? html`<${Groups} topic=${topic} />` : tab === "settings" ? html`<${Settings} topic=${topic} writes=${writes} />`
@@ -135,11 +135,14 @@ function Topic({ name, tab, cluster }) {
     ${open === "publish" && html`<${Publish} topic=${name} partitions=${partitions} like=${like} done=${() => setPublished(published + 1)} close=${() => setOpen("")} />`}${open === "copy" && html`<${CopyAs} topic=${name} query=${query} close=${() => setOpen("")} />`}`;
 }
 
-/** What will happen to the records. That costs the nodes some work, so it is not watched. @param {{name: string}} props */
-function Lifetime({ name }) {
+/** What will happen to the records. That costs the nodes some work, so it is not watched. A phone shows the rule, and the rest on a tap. @param {{name: string, ids?: string}} props */
+function Lifetime({ name, ids }) {
   const [result, setResult] = useState(null); // the status or the error, and each has a text
   useEffect(() => void get(`/api/lifetime/${encodeURIComponent(name)}`).then(setResult, setResult), []);
-  return html`<p class="soft wide" style="margin-bottom:16px">${result?.text}</p>`;
+  const wide = useWide(821);
+  const { rule, text } = result || {};
+  if (!rule) return html`<p class="soft rules">${text}</p>`;
+  return html`<details class="soft rules" open=${wide}><summary>${rule}</summary><p>${text.slice(rule.length)}</p><p>${ids}</p></details>`;
 }
 
 /** The page. @param {{cluster: any}} props */

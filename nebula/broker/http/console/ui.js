@@ -81,17 +81,17 @@ export function ceilingOf(values) {
   return (known.length > 12 && usual > 0 && known[0] > 4 * usual ? 1.25 * usual : known[0]) || 1;
 }
 
-/** Whether the window is wide enough for large graphs. */
-export function useWide() {
-  const [wide, setWide] = useState(WIDE.matches);
+/** Whether the window has this width. The default suffices for large graphs. */
+export function useWide(pixels = 1500) {
+  const [media] = useState(() => matchMedia(`(min-width: ${pixels}px)`));
+  const [wide, setWide] = useState(media.matches);
   useEffect(() => {
-    const changed = () => setWide(WIDE.matches);
-    WIDE.addEventListener("change", changed);
-    return () => WIDE.removeEventListener("change", changed);
+    const changed = () => setWide(media.matches);
+    media.addEventListener("change", changed);
+    return () => media.removeEventListener("change", changed);
   }, []);
   return wide;
 }
-const WIDE = matchMedia("(min-width: 1500px)");
 
 /** The way of a number, with gaps where it is not known. @param {{values?: (number | null)[], ceiling?: number}} props */
 export function Spark({ values = [], ceiling = ceilingOf(values) }) {
@@ -137,6 +137,9 @@ export const Command = ({ text }) => html`<div class="command"><code tabindex="0
 /** An error and its remedy. @param {{error: import("./store.js").ApiError}} props */
 export const Wrong = ({ error }) =>
   html`<p class="note bad" role="alert"><b>${error.text}</b> ${error.todo || ""} ${error.code ? html`<span class="soft">${error.code}</span>` : ""}</p>`;
+
+/** The node's reason why something may be missing, if it has one. With `usual`, that is no sign of a fault. @param {{why?: string | null, usual?: boolean}} props */
+export const Incomplete = ({ why, usual }) => why && html`<p class=${usual ? "soft" : "note warn"} role="status" style="margin:8px 0">${worded(why)}</p>`;
 
 /** A component whose module is fetched when it is first shown, so that the console opens quickly. @template T @param {() => Promise<T>} load @param {keyof T} name */
 export const lazy = (load, name) => (props) => {
@@ -221,7 +224,7 @@ function Waiting({ text }) {
 
 /**
  * Ask before something is changed: what it would do comes from the node, and the command that does the same.
- * `body` is null while something is missing. With `stays` the window shows the result instead of closing.
+ * `body` is null while something is missing. With `stays`, or if something is left undone, the window shows the result instead of closing.
  * Confirming applies the plan of the preview. With `eager`, Enter also confirms a preview that has not arrived yet, unless that warns.
  * Otherwise such an Enter moves the focus to the button when the preview is there.
  * @param {{title: string, name: string, body: object | null, press: string, grave?: boolean, stays?: boolean, eager?: boolean, close: () => void, done?: (answer: any) => void, children?: any}} props
@@ -250,17 +253,17 @@ export function Ask({ title, name, body, press, grave, stays, eager, close, done
     early.current = "";
   };
   const again = (wrong) => ((early.current = ""), setOutdated(wrong), setAttempt(attempt + 1));
-  const confirm = ({ plan }) => once(() => act(name, { ...body, plan }).then((answer) => (done?.(answer), stays ? setResult(answer) : close()),
+  const confirm = ({ plan }) => once(() => act(name, { ...body, plan }).then((answer) => (done?.(answer), stays || answer.shortfall ? setResult(answer) : close()),
     (wrong) => (wrong.code === OUTDATED ? again(wrong) : setError(wrong))));
   const go = (event) => (event.preventDefault(), seen?.said === said ? confirm(seen) : (early.current = said));
-  if (result) return html`<${Window} title=${title} close=${close}><div class="form"><p class="note ok" role="status">${result.text}</p><div class="row"><button type="button" onClick=${close}>Done</button></div></div></${Window}>`;
+  if (result) return html`<${Window} title=${title} close=${close}><div class="form"><p class=${`note ${result.shortfall ? "warn" : "ok"}`} role="status">${result.text}</p><div class="row"><button type="button" onClick=${close}>Done</button></div></div></${Window}>`;
   return html`<${Window} title=${title} close=${close}><form onSubmit=${go}>
     ${children}
     ${error ? html`<${Wrong} error=${error} />` : outdated && html`<${Wrong} error=${outdated} />`}
     ${(busy || (body && !seen && !error)) && html`<${Waiting} key=${busy} text=${busy ? "Working…" : "Checking…"} />`}
     ${seen && !error && html`${seen.warning && html`<p class="note warn" role="alert"><${Sign} is="warn" word="" /> ${seen.warning}</p>`}<p aria-live="polite">${seen.text}</p>
       ${seen.changes?.length > 0 && html`<div class="wrap" style="max-height:230px;overflow:auto" tabindex="0"><table><thead><tr><th>Name</th><th class="num">Current</th><th class="num">New</th></tr></thead>
-        <tbody>${seen.changes.map((row) => html`<tr><td>${row.what}</td><td class="num">${row.from ?? "–"}</td><td class="num">${row.to ?? "–"}</td></tr>`)}</tbody></table></div>`}
+        <tbody>${seen.changes.map((row) => html`<tr><td>${row.what}</td>${[row.from, row.to].map((value, at) => html`<td class="num">${row.means?.[at] || (value ?? "–")}</td>`)}</tr>`)}</tbody></table></div>`}
       ${seen.command && html`<${Command} text=${seen.command} />`}`}
     <div class="row"><button ref=${button} class=${grave || seen?.warning ? "grave" : "main"} disabled=${busy || !body || !!error} aria-disabled=${!(seen || eager)}>${press}</button>
       ${error && html`<button type="button" onClick=${() => again(null)}>Check again</button>`}
@@ -309,7 +312,7 @@ export function List({ path, columns, id, sort, what, more = {}, empty, at }) {
   if (!seen) return html`<p class="empty">Loading…</p>`;
   const pages = Math.max(1, Math.ceil(seen.found / ROWS));
   const page = Number(query.page || 1);
-  if (!seen.total && seen.incomplete) return html`<p class="note warn" role="status">${seen.incomplete}</p>`;
+  if (!seen.total && seen.incomplete) return html`<${Incomplete} why=${seen.incomplete} />`;
   if (!seen.total) return html`<div class="empty">${empty || `There are no ${what} yet.`}</div>`;
   return html`<div class="row" style="margin-bottom:8px">
       <input type="search" aria-label=${`Only ${what} whose name contains`} placeholder="Name contains" value=${query.q || ""}
@@ -317,7 +320,7 @@ export function List({ path, columns, id, sort, what, more = {}, empty, at }) {
       <span class="soft" role="status">${seen.found === seen.total ? plural(seen.total, what.replace(/s$/, "")) : `${count(seen.found)} of ${count(seen.total)} ${what}`}</span>
       <${Pager} page=${page} pages=${pages} />
     </div>
-    ${seen.incomplete && html`<p class="note warn" role="status" style="margin-bottom:8px">${seen.incomplete} There may be more than these.</p>`}
+    <${Incomplete} why=${seen.incomplete && `${seen.incomplete} There may be more than these.`} />
     ${seen.found ? html`<${Table} columns=${columns} rows=${seen.rows} id=${id} sort=${by} at=${at} caption=${what} order=${(next) => ask({ sort: next, page: null })} />`
       : html`<p class="empty">No name contains “${query.q}”.</p>`}`;
 }

@@ -5,12 +5,16 @@ import math
 from base64 import b64decode
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta
+from itertools import batched
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
 
 from nebula.client.core.administration.admin import GROUP, SET
 from nebula.client.core.administration.groups import GroupCalls
+from nebula.client.core.administration.job_plans import RETRIES, OffsetPairs, name_jobs, named_jobs, planned_ranges
+from nebula.client.core.administration.open_transactions import open_transactions
 from nebula.client.core.administration.record_counts import find_records
 from nebula.client.core.connections import apis
 from nebula.client.core.connections.cluster import Cluster
@@ -19,6 +23,7 @@ from nebula.client.core.field_texts import fields_in_help
 from nebula.client.core.membership.commits import CommittedOffset
 from nebula.client.core.records.building import Message
 from nebula.errors.client import (
+    ClientError,
     InvalidArgument,
     InvalidRequest,
     NotAuthorised,
@@ -26,20 +31,22 @@ from nebula.errors.client import (
     UnsupportedByBroker,
     from_kafka,
 )
-from nebula.model import Offset, TopicPartition
+from nebula.model import TopicPartition
 from nebula.records.group_resets import skip_records
-from nebula.records.job_selection import ALL_JOBS, JobId, JobSelection, WaitingState, matches_error
+from nebula.records.job_selection import ALL_JOBS, MAX_SELECTED_JOBS, JobId, JobSelection, WaitingState, matches_error
+from nebula.records.retries import retry_topic
 from nebula.records.schedules import DUE_MS
 from nebula.records.worker_orders import ORDERS_PATH, JobOrder, WorkerResult
 
 MAX_PAGE_JOBS = 500
 POLL_S = 0.2
-RETRIES = "retries"
-"""The name under which a plan has the end of the stored retries. Any other is the ID of a range's first job."""
+DISCARD_ATTEMPTS = 10
+"""The searches of a discard for the jobs of its plan. Those that are running may fail again meanwhile."""
+TRANSACTIONS_S = 2.0
+"""The time for finding out which transaction is the cause of a refusal."""
 RANGES_PER_REQUEST = 200
 LAST_OFFSET = 1 << 62
 OUT_OF_TIME = "More may be waiting. The `nebula job` command covers any number."
-OffsetPairs = list[tuple[Offset, Offset]]
 
 
 @fields_in_help
@@ -77,9 +84,9 @@ class JobErrorCount(NamedTuple):
     state: str
     """Either retrying or dead."""
     jobs: int
-    """The number of these jobs."""
+    """The number of these jobs. For retries, it includes those that are due, which count as ready."""
     error: str
-    """A recent one of their errors."""
+    """A recent one of their errors; empty if `filter` is."""
     filter: str
     """The argument `error` that selects them; empty if the row stands for all other errors."""
 
@@ -109,7 +116,7 @@ class JobPlan(NamedTuple):
     jobs: int
     """The number of these jobs."""
     offsets: Mapping[str, int]
-    """The ranges of offsets in which they were found."""
+    """The IDs of the failed ones, and the ranges of offsets in which the others were found."""
     incomplete: str | None = None
     """The reason why further selected jobs are left out."""
 
@@ -124,7 +131,7 @@ class JobPage(NamedTuple):
     """The number of the group's jobs by state; None where it is unknown."""
     errors: list[JobErrorCount]
     """The 20 most frequent errors of retries, and those of dead letters, if they match `state` and `error`.
-    There are none with `key`."""
+    A last row of each state has the others. There are none with `key`."""
     cursor: str | None
     """The argument `cursor` for the next page; None at the end."""
     incomplete: str | None
@@ -221,17 +228,22 @@ class JobCalls:
         until = self._cluster.loop.now + seconds
         partitions: dict[tuple[str, int], OffsetPairs] = {}
         if planned is not None:
-            partitions = _planned_ranges(planned) if verb == "discard" else {}
+            partitions = planned_ranges(planned) if verb == "discard" else {}
             if topics := sorted({topic for topic, _index in partitions}):
                 await self._query("jobs/plan/" + json.dumps(body | {"step": topics}))
         elif verb == "discard":  # first, because it checks the permissions for all topics
             found = await self._query("jobs/partitions/" + json.dumps(body))
             partitions = {(topic, index): [(0, LAST_OFFSET)] for topic, index in found}
-        parts = [await self._steer_retries(verb, body, is_dry, planned, until)]
+        if (named := named_jobs(planned or {}, body)) is not None:
+            parts = [await self._steer_named(verb, named, is_dry, until)]
+        else:
+            parts = [await self._steer_retries(verb, body, is_dry, planned, until, may_name=is_dry)]
+        if RETRIES not in parts[0].offsets:  # the IDs include those of the retry topic
+            partitions = {tp: ranges for tp, ranges in partitions.items() if tp[0] != retry_topic(self._group)}
         for tp, ranges in partitions.items():
             part = await self._discard_in(tp, ranges, body, is_dry or planned is None, until)
             if not is_dry and planned is None:
-                done = await self._discard_in(tp, _planned_ranges(part.offsets)[tp], body, False, until)
+                done = await self._discard_in(tp, planned_ranges(part.offsets)[tp], body, False, until)
                 part = done._replace(incomplete=done.incomplete or part.incomplete)
             parts.append(part)
         offsets = planned or {name: end for each in parts for name, end in each.offsets.items()}
@@ -239,18 +251,52 @@ class JobCalls:
         return JobPlan(sum(each.jobs for each in parts), offsets, incomplete)
 
     async def _steer_retries(
-        self, verb: str, body: dict[str, Any], is_dry: bool, planned: Mapping[str, int] | None, until: float
+        self,
+        verb: str,
+        body: dict[str, Any],
+        is_dry: bool,
+        planned: Mapping[str, int] | None,
+        until: float,
+        may_name: bool = False,
     ) -> JobPlan:
-        """Retry or discard a queue's stored retries, or skip a consumer group's jobs."""
+        """Retry or discard a queue's stored retries, or skip a consumer group's jobs.
+
+        :param may_name: return the IDs of all selected jobs that have failed, if the node finds few enough.
+        """
         path = f"jobs/{'preview' if is_dry else 'start'}/{verb}/"
-        total, start, end = (
-            await self._query(path + json.dumps(body)) if planned is None else (0, 0, planned.get(RETRIES, 0))
-        )
+        total, start, end = 0, 0, (planned or {}).get(RETRIES, 0)
+        if planned is None:
+            total, start, end, *found = await self._query(path + json.dumps(body | {"identify": may_name}))
+            if found:
+                return JobPlan(len(found[0]), name_jobs(map(JobId.parse, found[0]), body))
         while start < end and self._cluster.loop.now < until:
             text = json.dumps(body | {"step": [0, start, end]})
             count, start, end = await (self._query(path + text) if is_dry else self._run_action(verb, text))
             total += count
         return JobPlan(total, {RETRIES: start}, OUT_OF_TIME if start < end else None)
+
+    async def _steer_named(self, verb: str, ids: list[JobId], is_dry: bool, until: float) -> JobPlan:
+        """Retry or discard failed jobs by their IDs, wherever they wait now."""
+        loop, total = self._cluster.loop, 0
+        missing = {batch: len(batch) for batch in batched(map(str, ids), MAX_SELECTED_JOBS, strict=False)}
+        for attempt in range(DISCARD_ATTEMPTS if verb == "discard" and not is_dry else 1):
+            if attempt and missing:
+                await loop.sleep(POLL_S)
+            for batch in missing:
+                body = {"group": self._group, "jobs": batch}
+                parts = [await self._steer_retries(verb, body, is_dry, None, until)]
+                if verb == "discard" and parts[0].jobs < missing[batch]:
+                    for topic, index in await self._query("jobs/partitions/" + json.dumps(body)):
+                        if topic == retry_topic(self._group):
+                            parts += [await self._discard_in((topic, index), [(0, LAST_OFFSET)], body, is_dry, until)]
+                count = min(missing[batch], sum(each.jobs for each in parts))
+                total, missing[batch] = total + count, missing[batch] - count
+                if incomplete := next((each.incomplete for each in parts if each.incomplete), None):
+                    return JobPlan(total, {}, incomplete)
+            missing = {batch: count for batch, count in missing.items() if count}
+            if loop.now >= until:
+                break
+        return JobPlan(total, {})
 
     async def _discard_in(
         self, tp: tuple[str, int], ranges: OffsetPairs, body: dict[str, Any], is_dry: bool, until: float
@@ -335,6 +381,8 @@ async def skip_jobs(cluster: Cluster, group: str, ids: Sequence[JobId], deadline
         if not (offsets := {each for each in wanted[tp] if records.count(each, each + 1)}):
             continue
         plan = skip_records(commits[tp], offsets, records)
+        if records.unread and (blocked := await describe_blocking_transaction(cluster, tp, deadline)):
+            raise InvalidRequest(f"{group} cannot skip a job in {tp} now. {blocked}")
         # Only workers read the metadata. A group in which none has written any may have other consumers.
         if records.unread or plan is None or (plan.metadata and not commits[tp].metadata.startswith("nebula.")):
             raise InvalidRequest(
@@ -346,6 +394,16 @@ async def skip_jobs(cluster: Cluster, group: str, ids: Sequence[JobId], deadline
     if changed and not is_dry:
         await groups.commit_offsets(group, changed, deadline)
     return skipped
+
+
+async def describe_blocking_transaction(cluster: Cluster, tp: TopicPartition, deadline: float) -> str:
+    """Name the open transaction behind which a partition's records cannot be read; empty if none is found."""
+    with suppress(ClientError):
+        found = await open_transactions(cluster, min(deadline, cluster.loop.now + TRANSACTIONS_S), tp.topic)
+        for first, name in sorted((each.partitions.get(tp, -1), each.name or str(each.producer_id)) for each in found):
+            if first >= 0:
+                return f"The open transaction {name} blocks {tp} from offset {first:,} on. Wait for it, or abort it."
+    return ""
 
 
 def _job_info(row: dict[str, Any]) -> JobInfo:
@@ -365,17 +423,6 @@ def _time(ms: int | None) -> datetime | None:
     if ms is None or not 0 <= ms < DUE_MS.stop:
         return None
     return datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=ms)
-
-
-def _planned_ranges(offsets: Mapping[str, int]) -> dict[tuple[str, int], OffsetPairs]:
-    """The ranges of a plan, by partition. :raises InvalidArgument: it is malformed."""
-    ranges = defaultdict[tuple[str, int], OffsetPairs](list)
-    try:
-        for job, end in sorted((JobId.parse(name), end) for name, end in offsets.items() if name != RETRIES):
-            ranges[job.topic, job.partition].append((job.offset, end))
-    except ValueError:
-        raise InvalidArgument("the plan is not that of a preview") from None
-    return ranges
 
 
 def _decode_message(row: dict[str, Any]) -> Message:

@@ -11,7 +11,7 @@ KEYS = ("acme", 3, 1290, 0, 12), ("globex", 1, 31, 3, 0)
 """Each key, and its jobs by state."""
 QUEUE = {
     "group": "mailers", "protocol": "share", "topics": ["mails"], "state": "Stable", "trouble": None,
-    "restrictions": {"paused": False, "paused_until_ms": None, "limits": "limited to 100 jobs/s"},
+    "restrictions": {"paused": False, "paused_until_ms": None, "limits": "limited to 100 jobs/s", "fair": False},
     "queue": {
         "ready_is_exact": True,
         "ready": 12, "running": 4, "delayed": 0, "given_up": 0, "next_due_s": None, "partitions": [], "limits": [],
@@ -40,11 +40,15 @@ def response(query: dict[str, str]) -> dict[str, Any]:
     return {
         "at": time.time(),
         "counts": {"running": 4, "retrying": 1321, "dead": 3, "ready": 12},
-        "errors": [{"state": state, "error": text, "filter": f"={text}", "jobs": jobs} for state, text, jobs in ERRORS],
+        "errors": [
+            {"state": state, "error": text, "filter": f"={text}", "jobs": jobs, "due": 0}
+            for state, text, jobs in ERRORS
+        ],
         "keys": [
             dict(zip(("key", *LISTED_STATES), row, strict=True), oldest_ms=int(1000 * (time.time() - 840)))
             for row in KEYS
         ],
+        "errors_incomplete": None,
         "keys_incomplete": None,
         "ready_is_exact": True,
         "letter_topics": [{"topic": "mails-dead", "letters": 3}],

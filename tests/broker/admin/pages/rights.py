@@ -19,6 +19,7 @@ USERS: list[Answer] = [
     {"user": "billing", "password": True, "super": False, "rights": 2, "quotas": {"consumer_byte_rate": 5_000_000.0}},
     {"user": "shop", "password": False, "super": False, "rights": 1, "quotas": {}},
 ]
+USERS = [row | {"authentication": "password" if row["password"] else "certificate"} for row in USERS]
 OTHERS: list[Answer] = [{"for": "client id importer", "quotas": {"producer_byte_rate": 1_000_000.0}}]
 
 

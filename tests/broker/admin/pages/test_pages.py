@@ -180,6 +180,17 @@ class PageTests(BrowserTestCase):
             "anyone who can reach this port sees everything"
         ).wait_for()
 
+    def test_the_acls_of_a_user_on_a_phone(self) -> None:
+        """If this failed, a tapped ACL would fill in a check that is out of sight."""
+        tab = self.open_tab("three", "#/rights/users")
+        tab.page.set_viewport_size({"width": 390, "height": 600})
+        tab.page.get_by_role("link", name="billing", exact=True).click()
+        tab.wait_for("Only those of billing")
+        tab.page.get_by_role("link", name="billing may read topic orders").click()
+        tab.wait_for("Yes.")
+        self.assertLess(tab.page.locator("#check").evaluate("box => box.getBoundingClientRect().top"), 500)
+        tab.check_view("acls-of-a-user")
+
     def test_a_user_who_may_not_describe_the_cluster(self) -> None:
         """If this fails, a user who may read a topic sees nothing of it in the console."""
         tab = self.open_tab("alice", "#/nodes/n3")
@@ -302,6 +313,19 @@ class PageTests(BrowserTestCase):
             past,
         )
         self.assertEqual(result, [[1, "!"], [3, "2"], [9, "!"]])
+
+    def test_a_dead_node_in_the_past(self) -> None:
+        """If this failed, the history would show a node as a leader while it was down."""
+        past = {"map": {"nodes": ["n1", "n2"], "topics": {"a": {"leaders": "12", "states": "++"}}}}
+        past["gaps"] = [{"node": "n2", "from": 5, "until": 9}]
+        result = self.open_tab("three").page.evaluate(
+            """async (past) => {
+                const { replay } = await import("./console/rewind.js");
+                return [4, 6].map((until) => Object.values(replay(past, [], until).topics.a));
+            }""",
+            past,
+        )
+        self.assertEqual(result, [["12", "++"], ["1?", "+-"]])
 
     def test_a_drain(self) -> None:
         """If this fails, nobody sees how far a drain is, or the dialog lacks the choice that its refusal names."""

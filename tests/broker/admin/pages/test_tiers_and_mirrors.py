@@ -52,7 +52,7 @@ class PageTests(BrowserTestCase):
         self.wait_for_text(server.url)
         self.follow("clicks")
         self.wait_for_text("Local start")
-        expected = ["3", "3", "4", "1.6 kB", "4.8 kB", "1.6 kB"]
+        expected = ["3", "3", "4", "1.5 KiB", "4.6 KiB", "1.5 KiB"]
         eventually("three segments are only in the bucket", lambda: self.first_row()[3:] == expected)
         self.tab.check_view("tiers-topic")
         server.kill()
@@ -61,7 +61,7 @@ class PageTests(BrowserTestCase):
         self.tab.go("#/tiers")
         self.wait_for_text(server.url)
         self.wait_for_text("The object store has failed")
-        eventually("two records are pending", lambda: self.first_row()[-1] == "3.1 kB")
+        eventually("two records are pending", lambda: self.first_row()[-1] == "3.1 KiB")
         self.tab.check_view("tiers-failing")
 
     def test_mirrors(self) -> None:

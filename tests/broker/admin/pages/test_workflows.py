@@ -415,7 +415,7 @@ class WorkflowTests(BrowserTestCase):
         self.tab.press("retention.ms")
         self.dialog.get_by_label("Value").fill("1h")
         self.tab.wait_for("This deletes records older than 1 hour")
-        self.assertEqual(self.dialog.locator("tbody td").all_inner_texts(), ["retention.ms", "-1", "3600000"])
+        self.assertEqual(self.dialog.locator("tbody td").all_inner_texts(), ["retention.ms", "no limit", "1 hour"])
         self.tab.check_view("retention")
 
     def test_transaction(self) -> None:
