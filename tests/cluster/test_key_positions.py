@@ -1,20 +1,34 @@
 """The positions of keys in a fair queue's state."""
 
+import cProfile
 import random
 from collections import Counter
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.cluster.shares import AcknowledgeType, SharePartition, tenants
+from nebula.cluster.shares import AcknowledgeType, SharePartition, positions, tenants
 from nebula.cluster.shares.acknowledgements import AcknowledgementBatch
 from nebula.cluster.shares.positions import without_positions
-from nebula.cluster.shares.records import ShareState, pack_spans, read_value, spans_before, state_value, unpack_spans
+from nebula.cluster.shares.records import (
+    ShareKey,
+    ShareState,
+    change_records,
+    pack_spans,
+    read_record,
+    read_value,
+    spans_before,
+    state_value,
+    unpack_spans,
+)
 from nebula.cluster.shares.spans import PASSED, OffsetRange
+from nebula.model import DecodeError
 from nebula.records.group_resets import PASSED_STATE, jobs_to_deliver, plan_share_reset
 from tests.cluster.test_tenants import NO_JOB, SETTINGS, Queue
 from tests.support.tiers import in_tier
 
 TIER = "quick"
+
+KEY = ShareKey("g", "00" * 16, 0)
 
 
 def unfinished(log, start, spans):
@@ -26,6 +40,18 @@ def unfinished(log, start, spans):
         for at, state in states.items()
         if not state.is_terminal and machine.keys.is_waiting(ord(log[at]), at, state is PASSED)
     }
+
+
+def next_state(machine, earlier):
+    """The stored state after a leader's next write."""
+    pages = machine.keys.take_changed_pages()
+    spans = tuple(machine.stored_spans(is_paged=bool(pages)))
+    return ShareState(0, start=machine.start, spans=spans, pages=pages).with_pages_of(earlier)
+
+
+def shuffled(keys, jobs):
+    """A log in which each of so many keys has so many jobs."""
+    return "".join(random.Random(keys).sample([chr(1000 + at) for at in range(keys)] * jobs, keys * jobs))
 
 
 def work_beside(queue, limited):
@@ -43,8 +69,7 @@ def work_beside(queue, limited):
 
 class FloodTests(SynchronousTestCase):
     def setUp(self):
-        for name, value in (("MAX_GAPS", 60), ("LONG_LINE_GAPS", 30), ("CACHED_RUNS", 64)):
-            self.patch(tenants, name, value)
+        self.patch(tenants, "CACHED_RUNS", 64)
 
     def passed_flood(self):
         queue = Queue("ab" * 200, may_position=True)
@@ -66,17 +91,16 @@ class FloodTests(SynchronousTestCase):
             self.assertEqual((queue.machine.start, queue.machine.stored_spans()), (len(log), []))
 
     def test_short_lines_beside_a_key_at_its_limit(self):
-        """If this failed, reaching the bound on gaps would make all keys wait for the one that is at its limit."""
-        others = random.Random(1).sample([chr(1000 + at) for at in range(150)] * 3, 450)
-        queue = Queue("".join(f"a{each}" for each in others), may_position=True)
-        self.assertGreater(work_beside(queue, "a"), 50)
+        """If this failed, keys with few jobs would wait for the one that is at its limit, or leave spans behind."""
+        queue = Queue("".join(f"a{each}" for each in shuffled(150, 3)), may_position=True)
+        work_beside(queue, "a")
+        self.assertEqual(len(queue.machine.stored_spans()), 2)
         self.assertEqual(unfinished(queue.log, 0, queue.machine.stored_spans()), set(range(0, 900, 2)))
 
     def test_a_stalled_state_of_0_8_0(self):
         """If this failed, a queue that one key has stopped would stay so after an upgrade."""
-        queue = Queue("ab" * 200)
-        self.assertEqual(work_beside(queue, "a"), 30)
-        queue.may_position = True
+        queue = Queue("ab" * 200, may_position=True)
+        queue.machine = SharePartition(0, [(at, at + 1, 2, 0, 0) for at in range(1, 60, 2)])
         queue.fail_over()
         self.assertLessEqual(work_beside(queue, "a"), 3)
         self.assertEqual(unfinished(queue.log, 0, queue.machine.stored_spans()), set(range(0, 400, 2)))
@@ -110,12 +134,79 @@ class FloodTests(SynchronousTestCase):
         self.assertEqual([at for at in iter(queue.take, None) if not queue.finish(at)], list(range(302, 400, 2)))
 
 
+class ManyKeysTests(SynchronousTestCase):
+    def work_per_job(self, keys, jobs):
+        """The calls of Python functions, the bytes written and the memory, for each job of so many keys."""
+        queue, state, written = Queue(shuffled(keys, jobs), may_position=True), ShareState(0), 0
+        memory = queue.lines.nbytes
+        with cProfile.Profile() as profile:
+            while queue.work(4):
+                earlier, state = state, next_state(queue.machine, state)
+                written += sum(len(key) + len(value or b"") for key, value in change_records(KEY, earlier, state))
+        self.assertEqual((state.start, state.spans, state.pages), (len(queue.log), (), ()))
+        calls = sum(each.callcount for each in profile.getstats())
+        return calls / len(queue.log), written / len(queue.log), memory / len(queue.log)
+
+    def assert_linear(self, keys, more_bytes):
+        few, many = self.work_per_job(keys // 10, 3), self.work_per_job(keys, 3)
+        for less, more, factor in zip(few, many, (1.2, more_bytes, 1.1), strict=True):
+            self.assertLess(more, factor * less, (few, many))
+
+    def test_the_work_is_linear(self):
+        """If this failed, each job would cost more, the more keys wait."""
+        self.assert_linear(700, 1.0)
+
+    @in_tier("gate")
+    def test_10_000_keys(self):
+        """If this failed, 10,000 waiting keys would take a minute. A page then has 40 of them, instead of four."""
+        self.assert_linear(10_000, 6.0)
+
+    def test_the_bound_on_keys(self):
+        """If this failed, further keys would make the state and the memory grow, or their jobs would never run."""
+        self.patch(tenants, "MAX_LINES", 20)
+        queue, taken = Queue(shuffled(100, 3), may_position=True), []
+        self.assertEqual(queue.lines.describe_bound(), "the broker looks past at most 20 waiting keys")
+        while (at := queue.take()) is not None:
+            taken.append(at)
+            queue.finish(at)
+            queue.publish("")
+            self.assertLessEqual(len(queue.machine.stored_spans()), 20 + 2 * tenants.FREE_GAPS)
+        self.assertEqual(sorted(taken), list(range(300)))
+
+    def paged(self):
+        """The queue, the jobs that wait in it, and the records of its state."""
+        queue = Queue(shuffled(100, 3), may_position=True)
+        done = {at for _ in range(120) if not queue.finish(at := queue.take())}
+        self.state = next_state(queue.machine, ShareState(0))
+        return queue, set(range(300)) - done, change_records(KEY, None, self.state)
+
+    def load(self, queue, records):
+        states = {}
+        for key, value in records:
+            states.update([read_record(states, key, value)])
+        return unfinished(queue.log, states[KEY].start, states[KEY].without_pages().spans)
+
+    def test_pages_in_any_order(self):
+        """If this failed, a coordinator would lose positions after their log was compacted, or never delete them."""
+        queue, waiting, records = self.paged()
+        self.assertEqual((self.load(queue, records), self.load(queue, records[::-1])), (waiting, waiting))
+        self.assertEqual(change_records(KEY, self.state, None), [(key, None) for key, _value in records])
+
+    def test_a_missing_page(self):
+        """If this failed, a damaged record would make its keys' waiting jobs count as complete."""
+        queue, waiting, (state, *pages) = self.paged()
+        self.assertRaises(DecodeError, self.load, queue, [(pages[0][0], pages[0][1][:-1])])
+        for kept in [], pages[1:]:
+            self.assertGreater(self.load(queue, [state, *kept]), waiting)
+
+
 class HistoryTests(SynchronousTestCase):
     def setUp(self):
-        for name, value in (("SHORT_LINE_RUNS", 2), ("FREE_GAPS", 1), ("CACHED_RUNS", 4), ("MIN_CACHED_RUNS", 4)):
+        for name, value in (("MAX_LINES", 7), ("FREE_GAPS", 1), ("CACHED_RUNS", 4), ("MIN_CACHED_RUNS", 4)):
             self.patch(tenants, name, value)
         self.patch(tenants, "READ_THROUGH", 3)
-        self.patch(tenants, "MAX_POSITIONS", 3)
+        self.patch(positions, "MAX_UNPAGED", 3)
+        self.patch(positions, "MIN_PAGED", 3)
 
     def test_a_few_histories(self):
         """If this failed, some order of events would store a state that loses or repeats a job, or stop a key."""
@@ -129,20 +220,22 @@ class HistoryTests(SynchronousTestCase):
     def check(self, seeds):
         for seed in seeds:
             rng, queue, running, ended = random.Random(seed), Queue(may_position=True), [], Counter()
-            self.limited, has_passed = "a", False
+            self.limited, has_passed, state = "a", False, ShareState(0)
             for _ in range(400):
                 self.step(rng, queue, running, ended)
                 jobs = {at for at, letter in enumerate(queue.log) if letter != NO_JOB}
                 found = unfinished(queue.log, queue.machine.start, queue.machine.stored_spans())
                 self.assertEqual(found, jobs - ended.keys(), seed)
+                state = next_state(queue.machine, state)
+                self.assertCountEqual(state.without_pages().spans, queue.machine.stored_spans(), seed)
                 has_passed |= queue.machine.keys.is_in_use
             self.assertTrue(has_passed, seed)
             for at in running:
                 queue.finish(at)
             ended.update(running)
             queue.turns.limit = None
-            queue.publish("")
-            for _ in range(3):
+            for _ in range(len(queue.log)):
+                queue.publish("")
                 self.tick(queue)
                 ended.update(at for at in iter(queue.take, None) if not queue.finish(at))
             self.assertEqual(ended, dict.fromkeys(jobs, 1), seed)

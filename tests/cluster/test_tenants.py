@@ -38,7 +38,10 @@ class Queue:
         return [TenantRun(None if self.log[at] == NO_JOB else ord(self.log[at]), at, at + 1) for at in offsets]
 
     def read(self, count):
-        self.lines.add(self.runs(self.lines.next_unread(), count))
+        for run in self.runs(self.lines.next_unread(), count):
+            if self.lines.describe_bound():
+                break
+            self.lines.add([run])
         self.lines.sync(self.settings)
 
     def refill(self):
@@ -154,17 +157,11 @@ class TurnTests(SynchronousTestCase):
 
 
 class GapTests(SynchronousTestCase):
-    def setUp(self):
-        for name, value in (("MAX_GAPS", 6), ("LONG_LINE_GAPS", 3), ("SHORT_LINE_RUNS", 2), ("MAX_CHECKS", 8)):
-            self.patch(tenants, name, value)
+    """A queue that may not have positions."""
 
-    def test_gaps_are_kept_for_quiet_tenants(self):
-        """If this failed, two mixed floods would use up the gaps, and everybody would wait behind them."""
-        queue = Queue("aaaaaaaaab" * 50)
-        queue.work(60)
-        self.assertTrue(queue.lines.gaps <= 3 and queue.lines.is_out_of_gaps)
-        queue.publish("c")
-        self.assertIn("c", queue.work(3))
+    def setUp(self):
+        self.patch(tenants, "MAX_RUNS", 6)
+        self.patch(tenants, "MAX_CHECKS", 8)
 
     def test_random_histories(self):
         """If this failed, some order of events would lose or repeat a job, miscount a tenant, or exceed the gaps."""
@@ -189,7 +186,7 @@ class GapTests(SynchronousTestCase):
     def tick(self, queue):
         queue.machine.expire(1.0, SETTINGS)
         queue.lines.tick()
-        queue.lines.sync(SETTINGS)
+        queue.publish("")
 
     def step(self, rng, queue, running, ended):
         choice = rng.random()

@@ -15,6 +15,7 @@ be executed (call rule 2). A reset is outdated once a later one of the group has
   an earlier owner.
 """
 
+from base64 import b64decode, b64encode
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
@@ -51,8 +52,8 @@ from nebula.model import GroupID, NebulaError, NodeName, NotLeading, Offset, Ter
 from nebula.rare_branches import mark_rare
 from nebula.wire import errors
 
-STATE_BYTES, SPAN_BYTES = 600, 120
-"""Bytes of memory that a state takes beside its group's name, and each of its spans."""
+STATE_BYTES, SPAN_BYTES, PAGE_BYTES = 600, 120, 48
+"""Bytes of memory that a state takes beside its group's name, each of its spans, and each page beside its rows."""
 MAX_SHARD_BYTES = 256 << 20
 """The memory use of one shard's states above which new states are refused."""
 REFUSAL_REPORTED_MS = 60_000
@@ -63,7 +64,7 @@ BATCH_BYTES = 1 << 20
 """Bytes of records at which a shard writes its batch before the reactor turn ends."""
 DEPOSED = errors.FENCED_STATE_EPOCH
 """The error code for a reset of a group coordinator that has been replaced."""
-_SPAN_STATE = attrgetter("state")
+_SPAN_STATE, _CONTENT = attrgetter("state"), attrgetter("serial", "start", "spans", "pages")
 INITIALIZE, READ, WRITE, DELETE, DESCRIBE = "begin", "read", "write", "end", "look"
 """The operations on states, as calls between nodes spell them."""
 REPLACED, DEAD_LETTERS = "replaced", "letters"
@@ -112,6 +113,7 @@ class ShareStateShard(Shard):
         self.taken_over_at = clock.seconds() if replica.end.offset else -inf
         """The time until which an earlier leader may have served the states."""
         self.states: dict[ShareKey, ShareState] = {}
+        """The states as they are stored. Their spans are complete only after `without_pages`."""
         self.nbytes = 0
         """Approximate memory use in bytes."""
         self.with_dead_letters: dict[ShareKey, None] = {}
@@ -128,7 +130,7 @@ class ShareStateShard(Shard):
         self._flush_soon = Once(partial(at_turn_end, clock), self._flush)
 
     def load_record(self, key: bytes, value: bytes) -> None:
-        self._set_state(formats.read_key(key), formats.read_value(value))
+        self._set_state(*formats.read_record(self.states, key, value))
 
     def load_open_record(self, producer_id: int, key: bytes, value: bytes | None) -> None:
         """Do nothing: this topic has no transactional writes."""
@@ -159,11 +161,12 @@ class ShareStateShard(Shard):
         :raises ShareRefused: there is no state.
         """
         state = self.state_of(key)
+        state = state.without_pages() if with_spans or log_start > state.start else state
         if state.start != UNKNOWN and log_start > state.start:
             rest = SharePartition(state.start, state.spans)
             rest.trim(log_start)
             state = state._replace(start=rest.start, delivery_complete_count=rest.delivery_complete_count)
-        return state if with_spans else state._replace(spans=())
+        return state if with_spans else state._replace(spans=(), pages=())
 
     # ── requests ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -241,8 +244,9 @@ class ShareStateShard(Shard):
             raise ShareRefused(
                 errors.FENCED_LEADER_EPOCH, f"the state belongs to a leader of term {current.leader_epoch}"
             )
+        state = state.with_pages_of(current)
         if state.leader_epoch == current.leader_epoch and not is_later(state.serial, current.serial):
-            if (state.serial, state.start, state.spans) != (current.serial, current.start, current.spans):
+            if _CONTENT(state) != _CONTENT(current):
                 raise ShareRefused(errors.FENCED_LEADER_EPOCH, "the leader has written a newer state")
             return self._confirm_unchanged(key, current)  # a repeated write
         return self._store(key, state._replace(written_ms=self.wall_ms()))
@@ -266,10 +270,10 @@ class ShareStateShard(Shard):
 
     def _store(self, key: ShareKey, state: ShareState | None) -> Deferred[ShareState]:
         done: Deferred[ShareState] = Deferred()
-        name, value = formats.state_key(key), formats.state_value(state) if state is not None else None
-        self._changes.append(StateChange(key, self.states.get(key), state, done))
-        self._records.append((name, value))
-        self._record_bytes += len(name) + len(value or b"")
+        self._changes.append(StateChange(key, before := self.states.get(key), state, done))
+        for name, value in formats.change_records(key, before, state):
+            self._records.append((name, value))
+            self._record_bytes += len(name) + len(value or b"")
         self._set_state(key, state)
         self._uncommitted[key] += 1
         if self._record_bytes >= BATCH_BYTES:
@@ -299,7 +303,10 @@ class ShareStateShard(Shard):
 
 
 def _size(key: ShareKey, state: ShareState | None) -> int:
-    return 0 if state is None else STATE_BYTES + len(key.group) + SPAN_BYTES * len(state.spans)
+    if state is None:
+        return 0
+    paged = PAGE_BYTES * len(state.pages) + sum(map(len, filter(None, state.pages))) if state.pages else 0
+    return STATE_BYTES + len(key.group) + SPAN_BYTES * len(state.spans) + paged
 
 
 class PendingWrites(NamedTuple):
@@ -564,16 +571,20 @@ class ShareStates(CoordinatedTopic[ShareStateShard]):
 def _decode_state(fields: Sequence[Any]) -> ShareState:
     """Decode a state from the list in a call between nodes."""
     state = ShareState(*fields)
-    return state._replace(spans=tuple(StoredSpan(*span) for span in state.spans))
+    pages = tuple([None if page is None else b64decode(page) for page in state.pages])
+    return state._replace(spans=tuple(StoredSpan(*span) for span in state.spans), pages=pages)
 
 
 def _encode_state(state: ShareState) -> Sequence[Any]:
-    """Encode a state as a list. Only a delayed span has a fifth field."""
-    return [*state[:5], [span if span.due_ms else span[:4] for span in state.spans], *state[6:]]
+    """Encode a state as a list. Only a delayed span has a fifth field, and only a state with pages has a ninth."""
+    fields = [*state[:5], [span if span.due_ms else span[:4] for span in state.spans], *state[6:8]]
+    if state.pages:
+        fields.append([None if page is None else b64encode(page).decode() for page in state.pages])
+    return fields
 
 
 def _state_result(code: int, state: ShareState | None) -> StateResult:
-    return code, state and _encode_state(state)
+    return code, state and _encode_state(state.without_pages())
 
 
 def _write_result(code: int, _state: ShareState | None) -> StateResult:

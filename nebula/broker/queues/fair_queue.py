@@ -84,8 +84,8 @@ class FairQueue:
             self._handed_over.append((self._node_turns.clock.seconds() + HANDOVER_S, found.lines.close()))
 
     def note_appended(self, led: FairSource) -> None:
-        """Read the keys of new records. A partition that lacks memory waits for its tick, or until it has no jobs."""
-        if (found := self._partitions.get(led)) is not None and not (found.is_full and found.lines.lines):
+        """Read the keys of new records. A partition at a bound waits for its tick, or until it has no jobs."""
+        if (found := self._partitions.get(led)) is not None and not (found.bound and found.lines.lines):
             self._reader.request(found)
 
     def note_changed(self, led: FairSource) -> None:
@@ -119,8 +119,7 @@ class FairQueue:
         found.lines.tick()
         self.note_changed(led)
         self._reader.request(found)
-        is_bound = found.is_full or found.lines.is_out_of_gaps
-        found.bound_since = min(found.bound_since, self._node_turns.clock.seconds()) if is_bound else inf
+        found.bound_since = min(found.bound_since, self._node_turns.clock.seconds()) if found.bound else inf
 
     def lasting_limits(self, before: float) -> list[str]:
         """Describe the bounds that have kept keys from their turns since before a time."""
@@ -169,14 +168,6 @@ class FairQueue:
                 f"{name} delivers no jobs: its running and delayed jobs have reached "
                 f"share.partition.max.record.locks ({led.settings.max_record_locks})"
             )
-        if lines.is_out_of_gaps:
-            return (
-                f"some keys of {name} miss their turns, and their jobs are delivered in order: "
-                f"other jobs have already passed {lines.gaps:,} ranges of waiting ones"
-            )
-        if found.is_full:
-            return (
-                f"the jobs of {name} from offset {lines.next_unread()} on are delivered in order: "
-                f"the {len(lines.lines):,} waiting keys before them fill their share of max_memory"
-            )
+        if found.bound:
+            return f"the jobs of {name} from offset {lines.next_unread()} on are delivered in order: {found.bound}"
         return ""

@@ -49,10 +49,10 @@ class KeyedPartition:
     """Called when further keys are known, or reading has failed."""
     error: CorruptLog | NotLocal | OSError | None = None
     """The error of the latest read."""
-    is_full: bool = False
-    """Whether the latest read has stopped for lack of memory."""
+    bound: str = ""
+    """The bound at which reading ahead has stopped; empty if there is none."""
     bound_since: float = inf
-    """The time since which each tick has found a bound that keeps keys from their turns."""
+    """The time since which each tick has found a bound."""
 
     @property
     def has_unread(self) -> bool:
@@ -94,12 +94,15 @@ class KeyReader:
     def _is_served(self, partition: KeyedPartition) -> bool:
         return partition in self.partitions and partition.source.alive and partition.source.replica.serving
 
-    def _has_memory(self, lines: FairPartition) -> bool:
-        return (
+    def _describe_bound(self, lines: FairPartition) -> str:
+        """Describe the bound that allows a partition no further lines; empty if there is none."""
+        if (
             not lines.lines
             or 2 * lines.nbytes * len(self.partitions) < self._memory
             or 2 * sum(each.lines.nbytes for each in self.partitions) < self._memory
-        )
+        ):
+            return lines.describe_bound()
+        return f"the {len(lines.lines):,} waiting keys before them fill their share of max_memory"
 
     def _read(self, partition: KeyedPartition) -> Iterator[None]:
         """Read the next batches of a partition, and yield after each step.
@@ -111,16 +114,16 @@ class KeyReader:
         lines, replica = partition.lines, partition.source.replica
         lines.machine.trim(replica.log_start)
         lines.unknown = {offset for offset in lines.unknown if offset >= lines.machine.start}
+        partition.bound = self._describe_bound(lines) if partition.has_unread else ""
         take: Callable[[Sequence[TenantRun]], None]
         if lines.unknown:
             first, take, needs_more = min(lines.unknown), lines.identify, lambda: bool(lines.unknown)
         elif lines.wanting:
             first, take, needs_more = lines.next_dropped(), lines.refill, lambda: bool(lines.wanting)
-        else:
-            first, take, needs_more = lines.next_unread(), lines.add, lambda: self._has_memory(lines)
-        partition.is_full = partition.has_unread and not needs_more()
-        if partition.is_full:
+        elif partition.bound:
             return
+        else:
+            first, take, needs_more = lines.next_unread(), lines.add, lambda: not self._describe_bound(lines)
         try:
             runs = _read_runs(partition.source, first)
         except (CorruptLog, NotLocal, OSError) as error:

@@ -344,7 +344,8 @@ class LedSharePartition:
             return None
         letters = [] if self._writing_dead_letters or self.machine is None else machine.pending_dead_letters()
         self._in_flight, self._waiting = StateWrite(machine.version, letters, self._waiting), []
-        spans = tuple(machine.stored_spans(*self._clock_readings()))
+        pages = machine.keys.take_changed_pages()
+        spans = tuple(machine.stored_spans(*self._clock_readings(), is_paged=bool(pages)))
         self._state = ShareState(
             last.state_epoch,
             self.term,
@@ -353,6 +354,7 @@ class LedSharePartition:
             machine.delivery_complete_count,
             spans,
             last.created_ms,
+            pages=pages,
         )
         return self._state
 
@@ -364,6 +366,8 @@ class LedSharePartition:
         self._on_write(code)
         if code:
             self._waiting[:0] = write.callers
+            if self._stored_machine is not None:
+                self._stored_machine.keys.forget_pages()
             if code in FATAL_ERRORS or not self.alive:
                 self.end(code if code == errors.UNKNOWN_SERVER_ERROR else errors.NOT_LEADER_OR_FOLLOWER)
             return bool(self.end_code)

@@ -9,7 +9,7 @@ outcomes in an internal topic.
 - `records`: the records of the state's topic. `volatile`: the state that is not stored.
 - `allocation`: divides a group's limits on its rate and its running jobs among the nodes.
 - `tenants`: lets the keys of a fair queue take turns, with `offset_runs`. `tenant_allocation`: the limit per key.
-- `positions`: the stored progress of keys with many waiting jobs.
+- `positions`: the stored progress of keys with waiting jobs.
 
 A record's states are Kafka's:
 

@@ -154,8 +154,8 @@ class SharePartition:
         """Whether no records are acquired."""
         return all(span.state is not RecordState.ACQUIRED for span in self._spans)
 
-    def stored_spans(self, now: float = 0.0, wall_ms: int = 0) -> list[StoredSpan]:
-        """The state that must survive a leader change.
+    def stored_spans(self, now: float = 0.0, wall_ms: int = 0, is_paged: bool = False) -> list[StoredSpan]:
+        """The state that must survive a leader change, without the positions of keys if they are stored in pages.
         Acquired records are stored as if they had not been delivered."""
         rows = []
         for first, end, state, delivery_count, _member, until in self._spans:
@@ -165,7 +165,7 @@ class SharePartition:
                 due_ms = wall_ms + round((until - now) * 1000) if until else 0
                 rows.append(_new_tuple(StoredSpan, (first, end, _CODES[state], delivery_count, due_ms)))
         if self.keys.is_in_use:
-            self.keys.store(rows, self.start)
+            self.keys.store(rows, self.start, is_paged)
         return rows
 
     # ── acquisition ───────────────────────────────────────────────────────────────────────────────────────────────────

@@ -1,7 +1,7 @@
 """The positions of keys in a share partition, which keep its state small while waiting and finished jobs alternate.
 
-Spans alone need one span for each run of waiting jobs that later jobs have passed. So a key with many waiting jobs gets
-a *position*, and a stretch that has only such keys' jobs and complete ones becomes one span in the state PASSED::
+Spans alone need one span for each run of waiting jobs that later jobs have passed. So each key with waiting jobs has
+a *position*, and a stretch that has only waiting and complete jobs becomes one span in the state PASSED::
 
     offset     10  11  12  13  14  15  16  17  18  19
     jobs        A   a   x   a   x   a   R   a   x   a     A, R running    a waiting    x complete
@@ -20,11 +20,16 @@ Rules:
 4. A *discard* is a key and a range of offsets, in which that key's jobs are complete, whatever their spans say.
 5. Positions and discards are stored as further spans, which follow the others and reach over all offsets that they
    concern. So whoever cuts the spans at either end, as resets, backups and mirrors do, leaves a correct state.
+6. A leader with many positions stores them in *pages* instead, and a write has only the pages that have changed. So an
+   acknowledgement costs about the same with any number of keys. Readers of the state get the spans of rule 5.
 
 Nodes of 0.8.0 cannot read these spans. They are written only from level `ELEVENTH` on.
 """
 
+import struct
 from collections.abc import Iterable, Iterator
+from heapq import heappop, heappush
+from itertools import starmap
 
 from nebula.cluster.shares.offset_runs import OffsetRuns
 from nebula.cluster.shares.spans import ACKNOWLEDGED, PASSED, UNBOUNDED, RecordSpan, StoredSpan, merge_adjacent
@@ -34,8 +39,16 @@ Tenant = int
 """The digest of a key."""
 POSITION, DISCARD = 6, 7
 """The states of the stored spans of rule 5."""
-MAX_POSITIONS = MAX_DISCARDS = 2_000
-"""The positions, and the discards, of one partition. Each adds 31 bytes to each write of the state."""
+MAX_DISCARDS = 2_000
+"""The discards of one partition. Each adds 31 bytes to each write of the state."""
+PAGE_COUNT = 256
+"""The pages of rule 6. A key's page is its digest modulo this number."""
+MAX_UNPAGED, MIN_PAGED = 64, 16
+"""The numbers of positions at which pages begin and end. They differ because both changes write all pages."""
+PAGE_ROW = struct.Struct(">qq")
+"""A key's digest and its position."""
+Pages = tuple[bytes | None, ...]
+"""All pages, or none. A page is None if a write leaves it unchanged, or if it is missing from the log."""
 
 
 class KeyPositions:
@@ -43,6 +56,11 @@ class KeyPositions:
 
     def __init__(self) -> None:
         self.positions: dict[Tenant, Offset] = {}
+        """Only `move` and `remove` change the positions."""
+        self._lowest: list[tuple[Offset, Tenant]] = []
+        """A heap of the positions, which also has outdated ones."""
+        self._pages: list[dict[Tenant, Offset]] = []
+        self._changed_pages: set[int] = set()
         self.discards: dict[Tenant, OffsetRuns] = {}
         self.end: Offset = 0
         """An offset that no PASSED span exceeds; 0 if there is none."""
@@ -53,6 +71,30 @@ class KeyPositions:
     def is_in_use(self) -> bool:
         """Whether the keys must be read to know which jobs wait."""
         return bool(self.end or self.discards)
+
+    def move(self, tenant: Tenant, offset: Offset) -> None:
+        """Set a key's position."""
+        if self.positions.get(tenant) == offset:
+            return
+        self.positions[tenant] = offset
+        heappush(self._lowest, (offset, tenant))
+        if len(self._lowest) > 2 * len(self.positions):
+            self._lowest = sorted(zip(self.positions.values(), self.positions, strict=True))
+        if self._pages:
+            self._page_to_change(tenant)[tenant] = offset
+
+    def remove(self, tenant: Tenant) -> None:
+        """Remove a key's position."""
+        del self.positions[tenant]
+        if self._pages:
+            del self._page_to_change(tenant)[tenant]
+        if not self.positions:
+            self._lowest.clear()
+
+    def _lowest_position(self) -> Offset:
+        while self._lowest and self.positions.get(self._lowest[0][1]) != self._lowest[0][0]:
+            heappop(self._lowest)
+        return self._lowest[0][0] if self._lowest else UNBOUNDED
 
     def covers(self, tenant: Tenant, offset: Offset) -> bool:
         return offset >= self.positions.get(tenant, UNBOUNDED)
@@ -71,7 +113,7 @@ class KeyPositions:
 
     def settle(self, spans: list[RecordSpan]) -> bool:
         """Mark the leading PASSED records that no position covers as complete. Returns whether there were any."""
-        first, settled, count = min(self.positions.values(), default=UNBOUNDED), list[RecordSpan](), 0
+        first, settled, count = self._lowest_position(), list[RecordSpan](), 0
         if first >= self.end:
             self.end = self.waiting = 0
         for span in spans:
@@ -100,7 +142,7 @@ class KeyPositions:
         for span in stored:
             first, end, state, is_inverted, number = span
             if state == POSITION:
-                self.positions[~number if is_inverted else number] = first
+                self.move(~number if is_inverted else number, first)
             elif state == DISCARD:
                 self.discard(~number if is_inverted else number, first, end)
             else:
@@ -108,15 +150,48 @@ class KeyPositions:
                     self.end, self.waiting = end, ~number if number < 0 else self.waiting + end - first
                 yield span
 
-    def store(self, spans: list[StoredSpan], start: Offset) -> None:
-        """Add the positions and discards to the stored spans of the records."""
+    def store(self, spans: list[StoredSpan], start: Offset, is_paged: bool = False) -> None:
+        """Add the discards to the stored spans of the records, and the positions unless they are in pages."""
         if (last := next((at for at in reversed(range(len(spans))) if spans[at].state == PASSED), None)) is not None:
-            spans[last], end = spans[last]._replace(due_ms=~self.waiting), spans[last].end
-            spans += [
-                _key_span(POSITION, tenant, max(at, start), end) for tenant, at in self.positions.items() if at < end
-            ]
+            spans[last] = spans[last]._replace(due_ms=~self.waiting)
+            spans += () if is_paged else _position_spans(self.positions.items(), start, spans[last].end)
         for tenant, runs in self.discards.items():
             spans += [_key_span(DISCARD, tenant, *run) for run in runs]
+
+    def take_changed_pages(self) -> Pages:
+        """The pages for the next write. If that write fails, call `forget_pages`."""
+        if not self._pages and self.end and len(self.positions) > MAX_UNPAGED:
+            self._pages, self._changed_pages = [{} for _ in range(PAGE_COUNT)], set(range(PAGE_COUNT))
+            for tenant, offset in self.positions.items():
+                self._page_to_change(tenant)[tenant] = offset
+        elif len(self.positions) < MIN_PAGED:
+            self.forget_pages()
+        pages: list[bytes | None] = [None] * len(self._pages)
+        while self._changed_pages:
+            number = self._changed_pages.pop()
+            pages[number] = b"".join(starmap(PAGE_ROW.pack, self._pages[number].items()))
+        return tuple(pages)
+
+    def forget_pages(self) -> None:
+        """Make the next write have all positions."""
+        self._pages, self._changed_pages = [], set()
+
+    def _page_to_change(self, tenant: Tenant) -> dict[Tenant, Offset]:
+        self._changed_pages.add(number := tenant % PAGE_COUNT)
+        return self._pages[number]
+
+
+def add_paged_positions(spans: tuple[StoredSpan, ...], start: Offset, pages: Pages) -> tuple[StoredSpan, ...]:
+    """The spans with the positions of their pages. If a page is missing, no passed job is known to be complete."""
+    if None in pages:
+        return tuple(without_positions(spans))
+    end = max((span.end for span in spans if span.state == PASSED), default=0)
+    return *spans, *_position_spans(PAGE_ROW.iter_unpack(b"".join(filter(None, pages))), start, end)
+
+
+def _position_spans(positions: Iterable[tuple[Tenant, Offset]], start: Offset, end: Offset) -> list[StoredSpan]:
+    """The stored form of the positions that concern the PASSED spans, which reach to `end`."""
+    return [_key_span(POSITION, tenant, max(at, start), end) for tenant, at in positions if at < end]
 
 
 def _key_span(state: int, tenant: Tenant, first: Offset, end: Offset) -> StoredSpan:

@@ -3,17 +3,17 @@
 The leader reads the keys ahead of the deliveries, and keeps a *line* of waiting offsets for each tenant and partition.
 The lines are only an index. `SharePartition` remains the authority on each record.
 
-A job that is delivered before older ones leaves a *gap* of waiting jobs behind it. Gaps are what fairness costs,
-because each write of the state has a span for each. The length of a gap costs nothing. The tenant of a long line gets
-a position (`positions.py`), so that its gaps can be closed, and its line needs to hold only its next jobs.
+A job that is delivered before older ones leaves a *gap* of waiting jobs behind it, and each write of the state has a
+span for each gap. So each tenant with a line has a position (`positions.py`). The gaps are then closed, and a line
+needs to hold only its next jobs.
 
 Rules:
 
 1. The next job is the oldest of the line whose tenant has the fewest running jobs. Among equals, it is that of the
    line that has had this number for longest. So the tenants take turns, and so do the lines of one tenant.
 2. With a limit per tenant, a job needs a ticket (`tenant_allocation.py`). A line without one holds back no other.
-3. A long line without a position opens a gap only while there are fewer than `LONG_LINE_GAPS`, which keeps the rest
-   for other tenants. At `MAX_GAPS`, jobs are delivered in their order. A line that must wait for that is *parked*.
+3. The leader reads ahead only while there are fewer than `MAX_LINES`, so later jobs get their turns in their order.
+   Where positions are not allowed, the bound is `MAX_RUNS`, because each run of a line can become a gap.
 4. Every unfinished job that was read is in a line, is running, is held back, or is to be read again. A line may still
    have jobs that have ended in another way, so each is checked before its delivery.
 5. Only jobs that were delivered count against the limit of record locks.
@@ -25,12 +25,12 @@ Rules:
 from collections import OrderedDict
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain, count, islice
-from operator import attrgetter, countOf
+from operator import attrgetter
 from typing import NamedTuple
 
 from nebula.cluster.shares.offset_runs import OffsetRuns
 from nebula.cluster.shares.partition import SharePartition
-from nebula.cluster.shares.positions import MAX_POSITIONS, Tenant
+from nebula.cluster.shares.positions import Tenant
 from nebula.cluster.shares.settings import ShareSettings
 from nebula.cluster.shares.spans import (
     ACKNOWLEDGED,
@@ -45,23 +45,22 @@ from nebula.cluster.shares.spans import (
 )
 from nebula.model import Offset
 
-MAX_GAPS, LONG_LINE_GAPS = 10_000, 1_000
-"""The bounds of rule 3. Each gap adds 20 bytes to each write of the state."""
-SHORT_LINE_RUNS = 10
-"""The most runs of adjacent jobs in a line that is not long."""
+MAX_LINES, MAX_RUNS = 20_000, 10_000
+"""The bounds of rule 3. A backup, a mirror or a new leader reads all positions at once, which takes tens of
+milliseconds. Each gap adds 20 bytes to each write of the state."""
 FREE_GAPS = 8
-"""The gaps that cost too little to be replaced by positions. With more positions than that, their number applies."""
+"""The gaps that cost too little to be replaced by positions."""
 CACHED_RUNS, MIN_CACHED_RUNS = 20_000, 64
-"""The runs that the lines with positions hold together, and the least share of one. Further ones are read again."""
+"""The runs that the long lines hold together, and the least share of one. Further ones are read again."""
 READ_THROUGH = 1_000
 """The most complete records in a span whose keys are read all the same, so that it can become PASSED."""
 MAX_CHECKS = 1_000
-"""The lines that one search may park or correct, and the parked ones that a tick returns. That takes milliseconds."""
+"""The lines that one search may correct. That takes milliseconds."""
 MIN_WINDOW = 2
 """The fewest lines of a partition for which tickets are requested."""
-LINE_BYTES, RUN_BYTES = 480, 24
-"""The memory of a line, and of each of its runs, with the unused capacity of their containers."""
-_STATE, _TURN = attrgetter("state"), attrgetter("turn")
+LINE_BYTES, RUN_BYTES = 680, 24
+"""The memory of a line with its position, and of each of its runs, with the unused capacity of their containers."""
+_TURN = attrgetter("turn")
 
 
 class TenantRun(NamedTuple):
@@ -75,15 +74,13 @@ class TenantRun(NamedTuple):
 class Line(OffsetRuns):
     """The waiting jobs of one tenant in one partition."""
 
-    __slots__ = ("complete_end", "parked_at", "partition", "running", "tenant", "turn")
+    __slots__ = ("complete_end", "partition", "running", "tenant", "turn")
 
     def __init__(self, partition: FairPartition, tenant: Tenant) -> None:
         super().__init__()
         self.partition, self.tenant = partition, tenant
         self.running = self.turn = 0
         """The line's rank by rule 1: the lowest pair is next."""
-        self.parked_at: Offset | None = None
-        """The first offset of a parked line."""
         self.complete_end: Offset = 0
         """An offset that follows all of the tenant's jobs that may be complete and PASSED."""
 
@@ -130,22 +127,24 @@ class FairPartition:
         """:param may_position: whether further tenants may get positions."""
         self.machine, self._turns, self._may_position = machine, turns, may_position
         self._keys = keys = machine.keys
-        keys.positions = {tenant: at for tenant, at in keys.positions.items() if at < keys.end}
+        for tenant in [tenant for tenant, at in keys.positions.items() if at >= keys.end]:
+            keys.remove(tenant)
         self._covered, self._complete = OffsetRuns(), OffsetRuns()
         """The available and the complete offsets that may become PASSED (rule 6)."""
         self._dropped: dict[Tenant, Offset] = {}
         """For each tenant whose line has had no room, the offset from which its jobs are to be read again."""
         self.wanting: set[Tenant] = set()
         """Those of these tenants whose lines have room again."""
+        self._long: set[Tenant] = set()
+        """The tenants with positions whose lines have reached `MIN_CACHED_RUNS`."""
         self.lines: dict[Tenant, Line] = {}
         self.unknown: set[Offset] = set()
         """The running jobs whose tenants must be read, because they were not acquired through their lines."""
         self.has_unchecked = False
         """Whether the latest search has given up after `MAX_CHECKS`."""
-        self.gaps = self.free_locks = 0
+        self.free_locks = 0
         self._ranks: dict[int, OrderedDict[Tenant, Line]] = {}
-        """The lines that are not parked, by their tenants' running jobs, and in the order of their turns."""
-        self._parked = OrderedDict[Offset, Line]()
+        """The lines by their tenants' running jobs, and in the order of their turns."""
         self._running: dict[Offset, Tenant] = {}
         self._held_back: dict[Offset, Tenant] = {}
         """The available jobs that are in no line: they are delayed, or set aside."""
@@ -158,7 +157,7 @@ class FairPartition:
     def close(self) -> list[Tenant]:
         """Leave the turns. Returns the tenant of each running job, which `TenantTurns` still counts."""
         self._turns.partitions.remove(self)
-        for container in (self.lines, self._ranks, self._parked):  # each line refers to this object
+        for container in (self.lines, self._ranks):  # each line refers to this object
             container.clear()
         return list(self._running.values())
 
@@ -168,10 +167,13 @@ class FairPartition:
         runs = self._run_count + len(self._jobless) + len(self._covered) + len(self._complete)
         return LINE_BYTES * len(self.lines) + RUN_BYTES * runs
 
-    @property
-    def is_out_of_gaps(self) -> bool:
-        """Whether rule 3 keeps a line from its turn."""
-        return bool(self._parked) or self.gaps >= MAX_GAPS
+    def describe_bound(self) -> str:
+        """Describe the bound of rule 3 if it is reached; otherwise the result is empty."""
+        if self._may_position and len(self.lines) >= MAX_LINES:
+            return f"the broker looks past at most {MAX_LINES:,} waiting keys"
+        if not self._may_position and self._run_count >= MAX_RUNS:
+            return f"without positions, the broker looks past at most {MAX_RUNS:,} runs of waiting jobs"
+        return ""
 
     # ── reading ───────────────────────────────────────────────────────────────────────────────────────────────────────
 
@@ -196,17 +198,17 @@ class FairPartition:
     def refill(self, runs: Sequence[TenantRun]) -> None:
         """Add the dropped jobs among adjacent runs that were read again."""
         start, end = runs[0].first, min(runs[-1].end, self.next_unread())
-        served = {
-            tenant: max(at, start)
-            for tenant, at in self._dropped.items()
-            if start <= max(at, self.machine.start) and at < end
-        }
-        for each in served:
+        lowest = start if start > self.machine.start else 0
+        served = {tenant: at for tenant, at in self._dropped.items() if lowest <= at < end}
+        self._dropped.update(dict.fromkeys(served, end))
+        # Thousands of tenants may be served, and most have no job among these runs.
+        changed = served.keys() & {run.tenant for run in runs} if end < self._read_end else served.keys()
+        for each in changed:
             del self._dropped[each]
         for tenant, first, run_end in runs:
             if tenant in served and max(first, served[tenant]) < min(run_end, end):
                 self._add_run(tenant, max(first, served[tenant]), min(run_end, end))
-        for each in served:
+        for each in changed:
             if end < self._read_end:
                 self._dropped.setdefault(each, end)
             self._follow_line(each)
@@ -291,23 +293,23 @@ class FairPartition:
     # ── positions ─────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def _max_runs(self) -> int:
-        return max(MIN_CACHED_RUNS, CACHED_RUNS // (len(self._keys.positions) or 1))
+        return max(MIN_CACHED_RUNS, CACHED_RUNS // (len(self._long) or 1))
 
     def _add_waiting(self, tenant: Tenant, first: Offset, end: Offset) -> None:
-        """Add jobs that were never delivered to their line. A long one gets a position, and a full one drops them."""
+        """Add jobs that were never delivered to their line, which gets a position. A full one drops them."""
         keys = self._keys
         if keys.covers(tenant, first):
-            if tenant not in self._dropped and len(self.lines.get(tenant, ())) >= self._max_runs():
-                self._dropped[tenant] = first
+            if tenant not in self._dropped and (runs := len(self.lines.get(tenant, ()))) >= MIN_CACHED_RUNS:
+                self._long.add(tenant)
+                if runs >= self._max_runs():
+                    self._dropped[tenant] = first
             if tenant in self._dropped:
                 return
         line = self._add_to_line(tenant, first, end, first)
-        if len(line) <= SHORT_LINE_RUNS or tenant in keys.positions or not self._may_position:
-            return
-        if len(keys.positions) < MAX_POSITIONS and len(line) <= self._max_runs():
+        if self._may_position and tenant not in keys.positions:
             # The tenant's records in PASSED spans are complete, and those that follow are not read yet.
             position = max(line.first, line.complete_end, keys.end if end < keys.end else 0)
-            keys.positions[tenant] = position
+            keys.move(tenant, position)
             for run in line.within(position, UNBOUNDED):
                 self._covered.add(*run)
 
@@ -327,10 +329,11 @@ class FairPartition:
         else:
             self.wanting.discard(tenant)
         if line is None and tenant not in self._dropped and self._read_end >= keys.end:
-            del keys.positions[tenant]
+            keys.remove(tenant)
+            self._long.discard(tenant)
         else:
             next_job = min(self._dropped.get(tenant, self._read_end), UNBOUNDED if line is None else line.first)
-            keys.positions[tenant] = max(keys.positions[tenant], next_job)
+            keys.move(tenant, max(keys.positions[tenant], next_job))
 
     def _close_gaps(self) -> None:
         """Turn the spans that rule 6 allows into PASSED ones, if that makes the state smaller."""
@@ -342,7 +345,7 @@ class FairPartition:
             and not (span.delivery_count or span.until)
             and self._covered.run_end(span.first) >= span.end
         ]
-        if not keys.end and len(gaps) <= max(FREE_GAPS, len(keys.positions)):
+        if not keys.end and len(gaps) <= FREE_GAPS:
             return
         complete = [
             at for at in machine.spans if at.state is ACKNOWLEDGED and self._complete.run_end(at.first) >= at.end
@@ -372,15 +375,14 @@ class FairPartition:
             else:
                 self._file(tenant, offset, offset + 1)
             self._turns.count_running(tenant, -1)
-        if self._keys.end or (self._keys.positions and self.gaps > max(FREE_GAPS, len(self._keys.positions))):
+        if self._keys.end or (self._keys.positions and len(machine.spans) > FREE_GAPS):
             self._close_gaps()
         self.unknown = acquired - self._running.keys()
         locked = sum([span.size for span in delivered if span.until or span.state is ARCHIVING])
         self.free_locks = machine.lock_limit(delivered, settings) - locked
-        self.gaps = countOf(map(_STATE, machine.spans), AVAILABLE) - sum([span.delayed for span in delivered])
 
     def tick(self) -> None:
-        """Return the jobs whose delays have ended to their lines, and give parked lines another chance."""
+        """Return the jobs whose delays have ended to their lines, and forget the offsets before the start."""
         self.restore_held_back()
         for tenant in self._keys.positions.keys() - self.lines.keys():
             self._follow_line(tenant)
@@ -391,8 +393,6 @@ class FairPartition:
                 offsets.remove(0, start)
         while self._skip_jobless(self.machine.first_deliverable()):  # the job before them has ended in another way
             pass
-        for line in list(islice(self._parked.values(), MAX_CHECKS // 4)):
-            self.requeue(line)
 
     def set_aside(self, line: Line) -> None:
         """Let the other jobs pass a line's first one, until `restore_held_back`."""
@@ -418,9 +418,6 @@ class FairPartition:
         turns, self.has_unchecked = self._turns, False
         if self.free_locks <= 0 or (self.unknown and turns.limit is not None):
             return None
-        if self._parked:
-            for first in self._first_in_order():
-                self._unpark(first)
         for _ in range(MAX_CHECKS):
             line = next((each for each in self.front() if turns.limit is None or each.tenant in turns.tickets), None)
             if line is None or self._check(line):
@@ -429,9 +426,9 @@ class FairPartition:
         return None
 
     def _check(self, line: Line) -> bool:
-        """Whether a line's first job may be delivered. If not, correct the line (rule 4) or park it (rule 3)."""
+        """Whether a line's first job may be delivered. If not, correct the line (rule 4)."""
         first = line.first
-        span, has_position = self.machine.span_at(first), line.tenant in self._keys.positions
+        span = self.machine.span_at(first)
         if span.state is PASSED and self._keys.covers(line.tenant, first):
             self.machine.set_state(first, first + 1, AVAILABLE)
             self._keys.waiting = max(0, self._keys.waiting - 1)
@@ -441,24 +438,11 @@ class FairPartition:
             self._remove_from_line(line, end)
             self._file(line.tenant, first, end)
             return False
-        is_cheap = span.first == first or len(line) <= SHORT_LINE_RUNS or has_position
-        if self.gaps < (MAX_GAPS if is_cheap else LONG_LINE_GAPS):
-            return True
-        if span.delivery_count or first in self._first_in_order():
-            return True
-        self._dequeue(line)
-        line.parked_at, self._parked[first] = first, line
-        return False
-
-    def _first_in_order(self) -> tuple[Offset, Offset]:
-        """The jobs that leave no lasting gap: the first one, and the first that no position covers."""
-        first = self.machine.first_deliverable()
-        return first, self._covered.run_end(first)
+        return True
 
     def acquire(self, line: Line, member: str, now: float, settings: ShareSettings) -> list[Acquired]:
         """Acquire the first job of `next_line`. There is none if it had used all its deliveries."""
         machine, turns, first = self.machine, self._turns, line.first
-        self.gaps += machine.span_at(first).first < first
         rows = machine.acquire(member, first, first + 1, 1, now, settings)
         line.turn = turns.next_turn()  # the tenant's other lines come first
         self._remove_from_line(line, first + 1)
@@ -467,9 +451,7 @@ class FairPartition:
             self._note_running(first, line.tenant)
             if (left := turns.tickets.pop(line.tenant, 0) - 1) > 0:
                 turns.tickets[line.tenant] = left
-        after = self._jobless.run_end(first + 1)
         self._skip_jobless(first + 1)
-        self._unpark(after)
         return rows
 
     # ── lines ─────────────────────────────────────────────────────────────────────────────────────────────────────────
@@ -479,10 +461,6 @@ class FairPartition:
         self._dequeue(line)
         self._enqueue(line)
 
-    def _unpark(self, first: Offset) -> None:
-        if (line := self._parked.get(first)) is not None:
-            self.requeue(line)
-
     def _enqueue(self, line: Line) -> None:
         line.running, line.turn = self._turns.running.get(line.tenant, 0), self._turns.next_turn()
         if line.running not in self._ranks:
@@ -490,21 +468,15 @@ class FairPartition:
         self._ranks[line.running][line.tenant] = line
 
     def _dequeue(self, line: Line) -> None:
-        if line.parked_at is not None:
-            del self._parked[line.parked_at]
-            line.parked_at = None
-        else:
-            del self._ranks[line.running][line.tenant]
-            if not self._ranks[line.running]:
-                del self._ranks[line.running]
+        del self._ranks[line.running][line.tenant]
+        if not self._ranks[line.running]:
+            del self._ranks[line.running]
 
     def _add_to_line(self, tenant: Tenant, first: Offset, end: Offset, complete_end: Offset) -> Line:
         if (line := self.lines.get(tenant)) is None:
             line = self.lines[tenant] = Line(self, tenant)
             line.complete_end = complete_end
             self._enqueue(line)
-        elif line.parked_at is not None and first < line.parked_at:
-            self.requeue(line)
         self._run_count -= len(line)
         line.add(first, end)
         self._run_count += len(line)

@@ -1,8 +1,13 @@
 """Queues whose keys take turns, on one node, as any client of Kafka's protocol meets them."""
 
+import json
+
+from nebula.broker.coordinators import share_states
+from nebula.broker.coordinators.share_states import ShareStateShard
 from nebula.broker.queues import key_reader, partition_manager
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.shares import RecordState, tenants
+from nebula.cluster.shares.records import ShareKey
 from nebula.levels import ELEVENTH
 from nebula.model import TopicPartition
 from nebula.records.batch import HEADER_SIZE, walk
@@ -193,22 +198,74 @@ class BoundTests(FairQueueCase):
             found += more
         self.assertEqual((found, self.explanation()), (keys, ""))
 
-    def test_gaps(self):
+    def test_keys(self):
         """If this failed, the stored state would grow without a bound, or nothing would say why a key waits."""
-        self.patch(tenants, "MAX_GAPS", 2)
-        self.send("aaabaaacaaad")
-        self.assertEqual(self.take(4), "aabc")
-        self.assertIn("delivered in order: other jobs have already passed 2 ranges", self.explanation())
-        self.assertEqual(len(self.take(9) + self.take(9)), 8)
+        self.patch(key_reader, "STEP_RECORDS", 2)
+        self.patch(tenants, "MAX_LINES", 2)
+        self.send("aaabbbcccddd")
+        self.assertEqual(self.take(1), "a")
+        self.assertIn("offset 4 on are delivered in order: the broker looks past at most 2 waiting", self.explanation())
+        self.assertEqual(sorted("".join(self.take(9) for _ in range(8))), list("aabbbcccddd"))
+        self.assertEqual(self.explanation(), "")
 
     def test_a_lasting_bound_is_a_health_problem(self):
         """If this failed, a queue could stand still at a bound while `doctor` finds nothing."""
-        self.patch(tenants, "MAX_GAPS", 2)
+        self.patch(key_reader, "STEP_RECORDS", 2)
+        self.patch(tenants, "MAX_LINES", 2)
         self.patch(partition_manager, "LASTING_LIMIT_S", 2.0)
-        self.send("aaabaaacaaad")
-        self.assertEqual((self.take(4), self.node.shares.lasting_limits()), ("aabc", []))
+        self.send("aaabbbcccddd")
+        self.assertEqual((self.take(1), self.node.shares.lasting_limits()), ("a", []))
         self.wait(3)
         self.assertEqual(self.node.shares.lasting_limits(), [("g", self.explanation())])
+
+
+class PagedPositionTests(FairQueueCase):
+    """Each of 80 keys has two adjacent jobs, and the first ones are finished."""
+
+    KEYS = [chr(0x100 + number) for number in range(80)]
+
+    def setUp(self):
+        super().setUp()
+        self.send(key for key in self.KEYS for _ in range(2))
+        self.take(1)
+        for offset in range(0, 158, 2):
+            self.take(1, (offset, offset, ACCEPT))
+        self.share_key = ShareKey("g", self.topic_id.hex(), 0)
+        self.shard = self.node.shares.states.shard_with(self.share_key)
+
+    def finish_last(self):
+        self.take(0, (158, 158, ACCEPT), max_wait_ms=0)
+
+    def assert_second_jobs_wait(self):
+        """Load the state from its log, send it as between nodes, and let a new leader deliver the rest."""
+        loaded = ShareStateShard(0, self.shard.replica, self.node.clock)
+        while not loaded.loaded:
+            loaded.load(1 << 20)
+        state = loaded.state_of(self.share_key)
+        self.assertEqual((state, len(state.pages)), (self.shard.state_of(self.share_key), 256))
+        self.assertEqual(share_states._decode_state(json.loads(json.dumps(share_states._encode_state(state)))), state)
+        self.assertEqual(len(loaded.describe(self.share_key, with_spans=True).spans), 80)
+        self.assertEqual(self.offsets("t"), [("t", 1, 80)])
+        self.node.shares.known(self.share_key).end(errors.NOT_LEADER_OR_FOLLOWER)
+        self.assertEqual(self.take(500, member="next", max_wait_ms=5000), "".join(self.KEYS))
+
+    def test_a_write_has_only_the_changed_page(self):
+        """If this failed, each acknowledgement would store all keys, or a new leader would lose or repeat jobs."""
+        before = self.shard.replica.high_watermark
+        self.finish_last()
+        self.assertEqual(self.shard.replica.high_watermark - before, 2)
+        self.assert_second_jobs_wait()
+
+    def test_a_failed_write_is_repeated_with_its_pages(self):
+        """If this failed, a finished job would run again after a write had failed."""
+
+        def refuse(_rows, then):
+            patch.restore()
+            then(errors.COORDINATOR_NOT_AVAILABLE)
+
+        patch = self.patch(self.shard, "write", refuse)
+        self.finish_last()
+        self.assert_second_jobs_wait()
 
 
 class LimitTests(FairQueueCase):

@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 from nebula.broker.coordinators.calls import allocate_tenant_tickets
 from nebula.client.core.jobs.queue.session import WORK_S
-from nebula.cluster.shares import tenants
+from nebula.cluster.shares import positions, tenants
 from nebula.cluster.shares.allocation import GRACE_S
 from nebula.cluster.shares.tenant_allocation import HANDOVER_S
 from nebula.wire.queue_restrictions import FAIR_KEYS, MAX_RUNNING_PER_KEY
@@ -139,7 +139,7 @@ class LongTenantJobsWorld(TenantCluster, LongJobCluster):
 class InterleavedWorld(TenantCluster, LongJobCluster):
     """The jobs of a tenant at its limit alternate with those of others, while leaders change.
 
-    The bounds on gaps are lowered to the size of the world.
+    The sizes of lines and pages are lowered to that of the world.
     """
 
     partitions = 1, 2
@@ -147,7 +147,8 @@ class InterleavedWorld(TenantCluster, LongJobCluster):
     def run(self) -> str:
         """Run the seed, and return the hash of its trace. :raises SimulationFailed: a handler has waited."""
         with (
-            patch.multiple(tenants, MAX_GAPS=30, LONG_LINE_GAPS=20, CACHED_RUNS=16, MIN_CACHED_RUNS=16),
+            patch.multiple(tenants, MAX_RUNS=30, CACHED_RUNS=16, MIN_CACHED_RUNS=16),
+            patch.multiple(positions, MAX_UNPAGED=2, MIN_PAGED=2),
             self.running(),
         ):
             self.do(self.admin.alter_group_configs(QUEUE, {MAX_RUNNING_PER_KEY: LIMIT}))
