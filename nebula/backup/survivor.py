@@ -99,13 +99,14 @@ class Survivor:
     def share_positions(self) -> dict[TopicPartition, dict[str, ShareProgress]]:
         """The positions of share groups, by partition and group."""
         positions: dict[TopicPartition, dict[str, ShareProgress]] = {}
+        states: dict[share_records.ShareKey, share_records.ShareState] = {}
         for key, value in self._newest_values(share_records.TOPIC):
             with self._decoding():
-                share_key = share_records.read_key(key)
-                state = share_records.read_value(value)
-                if state.start != share_records.UNKNOWN and (topic := self._topic_name(share_key.topic_id)):
-                    tp = TopicPartition(topic, share_key.partition)
-                    positions.setdefault(tp, {})[share_key.group] = ShareProgress(state.start, state.spans)
+                states.update([share_records.read_record(states, key, value)])
+        for (group, topic_id, partition), state in states.items():
+            if state.start != share_records.UNKNOWN and (topic := self._topic_name(topic_id)):
+                progress = ShareProgress(state.start, state.without_pages().spans)
+                positions.setdefault(TopicPartition(topic, partition), {})[group] = progress
         return positions
 
     def schemas(self) -> Iterator[Record]:

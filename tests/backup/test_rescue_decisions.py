@@ -15,7 +15,8 @@ from nebula.client.core.administration.acls import Acl
 from nebula.cluster.access.acls import AddRules, Operation, Pattern, Resource, Rule
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.groups.records import Committed, offset_key, offset_value
-from nebula.cluster.shares.records import ShareKey, ShareState, state_key, state_value
+from nebula.cluster.shares.positions import PAGE_COUNT, PAGE_ROW
+from nebula.cluster.shares.records import ShareKey, ShareState, change_records, state_key, state_value
 from nebula.cluster.shares.spans import StoredSpan
 from nebula.errors.client import (
     TimedOut,
@@ -315,6 +316,15 @@ class StateTests(RescueCase):
 
     def offsets(self):
         return {group: offsets[T0].offset for group, offsets in self.new.committed.items()}
+
+    def test_paged_positions(self):
+        """If this failed, a rescued queue would skip the jobs of its waiting keys."""
+        pages = (PAGE_ROW.pack(0, 1), *[b""] * (PAGE_COUNT - 1))
+        state = ShareState(0, start=1, spans=(StoredSpan(1, 3, 5, 0, -2),), pages=pages)
+        for key, value in change_records(ShareKey("q", self.topic_id, 0), None, state):
+            self.write(SHARES, key, value)
+        self.rescue(notes=[SUMMARY])
+        self.assertEqual(self.new.shares["q"][T0].spans, [(0, 2, 5, 0, -2), (0, 2, 6, 1, -1)])
 
     def test_a_whole_directory(self):
         """If this failed, groups would skip or repeat records, or ACLs would change their meaning."""

@@ -111,7 +111,7 @@ HOLDERS = {
     "group configs": "ClusterState.group_configs ListConfigResources",
     "committed offsets": "__consumer_offsets Committed.offset Committed.metadata OffsetFetch ListGroups",
     "share positions": """__share_group_state DescribeShareGroupOffsets ShareState.start ShareState.spans
-        ShareState.delivery_complete_count
+        ShareState.delivery_complete_count ShareState.pages
         StoredSpan.first StoredSpan.end StoredSpan.state StoredSpan.delivery_count StoredSpan.due_ms""",
     "users": "ClusterState.access Access.users DescribeUserScramCredentials",
     "ACLs": "Access.acls DescribeAcls",

@@ -67,6 +67,6 @@ class PositionUpload:
                 if key.topic_id in view.state.tiered and state.start != UNKNOWN:
                     positions.setdefault(key.topic_id, {})["share", key.group, key.partition] = (
                         state.start,
-                        *state.spans,
+                        *state.without_pages().spans,
                     )
         return positions

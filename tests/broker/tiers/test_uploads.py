@@ -11,7 +11,7 @@ from nebula.broker.tiers.calls import announce_local_goals
 from nebula.cluster.cleaning import NeededOffsets
 from nebula.cluster.commands import DeleteTopic
 from nebula.cluster.groups.records import Committed
-from nebula.cluster.shares.records import UNKNOWN, ShareKey
+from nebula.cluster.shares.records import UNKNOWN, ShareKey, ShareState
 from nebula.model import Voter
 from nebula.records.record import build_batch
 from nebula.records.tier_metadata import (
@@ -325,7 +325,7 @@ class SnapshotTests(TierCase):
         self.commit("of a namesake", 5, topic_id="f" * 32)
         self.commit("not tiered", 5, "plain")
         for group, start in ("queue", 3), ("new", UNKNOWN):
-            self.shares[ShareKey(group, self.topic_id, 0)] = SimpleNamespace(start=start, spans=())
+            self.shares[ShareKey(group, self.topic_id, 0)] = ShareState(0, start=start)
         self.assertEqual(self.positions(), {("group", "g", 0): (0, "m"), ("share", "queue", 0): (3,)})
         self.assertEqual(sum("positions" in name for name in self.bucket.objects), 1)
         self.commit("g", 2)
