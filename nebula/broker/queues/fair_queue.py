@@ -11,16 +11,13 @@ from nebula.broker.queues.key_reader import KeyedPartition, KeyReader, KeySource
 from nebula.broker.queues.tenant_limiter import AskForTickets, TenantLimiter
 from nebula.cluster.shares import SharePartition, ShareSettings
 from nebula.cluster.shares.positions import Tenant
-from nebula.cluster.shares.records import ShareKey
 from nebula.cluster.shares.tenant_allocation import HANDOVER_S
 from nebula.cluster.shares.tenants import FairPartition, TenantTurns
-from nebula.records.retries import retry_topic
 
 
 class FairSource(KeySource, Protocol):
     """The members of `LedSharePartition` that a fair queue uses."""
 
-    key: ShareKey
     machine: SharePartition | None
 
     def notify_available(self) -> None: ...
@@ -67,9 +64,7 @@ class FairQueue:
         """The keys of a partition that is served. The first call begins to read them."""
         if (found := self._partitions.get(led)) is None:
             assert led.machine is not None
-            tp = led.replica.tp  # a reset rebuilds the state of a retry topic from its plain spans
-            may_position = self._settings.may_position and not (tp and tp.topic == retry_topic(led.key.group))
-            lines = FairPartition(led.machine, self.turns, may_position)
+            lines = FairPartition(led.machine, self.turns, self._settings.may_position)
             found = KeyedPartition(led, lines, partial(self._keys_read, led))
             self._partitions[led] = found
             self._reader.partitions.add(found)

@@ -5,6 +5,8 @@ from typing import NamedTuple
 from nebula.broker.calls.declaration import LEADER_TERM, READ_ONLY, peer_call
 from nebula.broker.kafka.calls import APPEND_ERRORS
 from nebula.broker.schedules.types import SteeringStep
+from nebula.cluster.shares import StoredSpan
+from nebula.levels import ELEVENTH
 from nebula.model import GroupID, InvalidBatch, NotLeading, Offset
 from nebula.records.job_selection import JobRange
 
@@ -23,6 +25,13 @@ class RetryScan(NamedTuple):
 @peer_call("scan_retries", READ_ONLY, NotLeading, InvalidBatch, timeout_s=5.0)
 def scan_retries(group: GroupID, first: Offset, jobs: list[JobRange] | None, /) -> RetryScan:
     """Read some batches of a retry topic or of its schedule topic. None selects the retries of all jobs."""
+
+
+@peer_call("scan_passed_retries", READ_ONLY, NotLeading, InvalidBatch, since=ELEVENTH, timeout_s=5.0)
+def scan_passed_retries(
+    group: GroupID, first: Offset, jobs: list[JobRange] | None, spans: list[StoredSpan], /
+) -> RetryScan:
+    """Like `scan_retries`, but select no retry that is complete by these spans and their positions of keys."""
 
 
 @peer_call("give_up_scheduled", LEADER_TERM, *APPEND_ERRORS)

@@ -6,9 +6,9 @@ from operator import attrgetter
 from typing import NamedTuple
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.retries.calls import scan_retries
+from nebula.broker.retries.calls import scan_passed_retries, scan_retries
 from nebula.cluster.shares import RecordState, StoredSpan
-from nebula.cluster.shares.records import ShareState
+from nebula.cluster.shares.records import KEY_STATES, ShareState
 from nebula.cluster.shares.spans import TERMINAL_STATES
 from nebula.model import GroupID, Offset
 from nebula.records.job_selection import JobRange
@@ -33,7 +33,8 @@ async def find_due_retries(
     :raises NebulaError: the partition cannot be read.
     """
     retries, spans, next_offset, end = list[Offset](), list[StoredSpan](), max(0, state.start), None
-    start = next_offset
+    start, of_keys = next_offset, [each for each in state.spans if each.state in KEY_STATES]
+    stored = [each for each in state.spans if each.state not in KEY_STATES]
 
     def extend(span: StoredSpan) -> None:
         if spans and _delivery_state(spans[-1]) == _delivery_state(span):
@@ -45,18 +46,23 @@ async def find_due_retries(
         extend(StoredSpan(spans[-1].end if spans else start, offset, RecordState.ARCHIVED, 0, 0))
 
     while end is None or next_offset < end:
-        scan = await cluster.ask_leader(partition, scan_retries, partition, next_offset, jobs)
+        if any(each.state == RecordState.PASSED for each in stored):
+            scan = await cluster.ask_leader(
+                partition, scan_passed_retries, partition, next_offset, jobs, [*state.spans]
+            )
+        else:
+            scan = await cluster.ask_leader(partition, scan_retries, partition, next_offset, jobs)
         selected, others, next_offset, log_end = scan
         end = log_end if end is None else end  # the retries of other jobs may keep arriving
-        retries += [each for each in selected if _span_at(state.spans, each).state not in TERMINAL_STATES]
+        retries += [each for each in selected if _span_at(stored, each).state not in TERMINAL_STATES]
         for offset in others:
-            if (span := _span_at(state.spans, offset)).state not in TERMINAL_STATES:
+            if (span := _span_at(stored, offset)).state not in TERMINAL_STATES:
                 archive_until(offset)
                 extend(span)
     archive_until(next_offset)
     if spans and spans[0].state == RecordState.ARCHIVED:
         start = spans.pop(0).end
-    return DueRetries(retries, start, [each for each in spans if _delivery_state(each) != UNDELIVERED])
+    return DueRetries(retries, start, [each for each in spans if _delivery_state(each) != UNDELIVERED] + of_keys)
 
 
 def _delivery_state(span: StoredSpan) -> tuple[object, ...]:

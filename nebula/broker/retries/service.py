@@ -18,7 +18,7 @@ from nebula.broker.kafka.refusals import code_of
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.turns import Pace, Turns
 from nebula.broker.replicas.replica_manager import Replicas
-from nebula.broker.retries.calls import give_up_due, give_up_scheduled, scan_retries
+from nebula.broker.retries.calls import give_up_due, give_up_scheduled, scan_passed_retries, scan_retries
 from nebula.broker.retries.due_retries import DueRetries, find_due_retries
 from nebula.broker.retries.giving_up import RetryLetters
 from nebula.broker.retries.log_scans import scan_partition
@@ -70,6 +70,7 @@ class RetryTopics(NodeService, GroupRetries):
         groups.retries = self
 
     def serve_peers(self) -> None:
+        scan_passed_retries.serve(self._calls, partial(scan_partition, self._replicas, self._turns))
         scan_retries.serve(self._calls, partial(scan_partition, self._replicas, self._turns))
         self._letters.serve_peers(self._calls)
 

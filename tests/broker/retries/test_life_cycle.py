@@ -11,10 +11,12 @@ from nebula.client.core.connections.apis import HIGHEST
 from nebula.client.core.jobs.policy import WaitingPlace
 from nebula.client.core.jobs.queue import source as queue_source
 from nebula.client.core.jobs.queue.retry_topic import RetryTopic
+from nebula.cluster.shares import tenants
 from nebula.errors import TopicExists
 from nebula.records.letters import COPY_TOPIC_CONFIGS, LETTERS_ALLOWED, origin_of, spare_letter_topic
 from nebula.records.resends import job_of_letter
 from nebula.records.retries import GROUP_CONFIG, TOPICS_CONFIG, RetryState, RetryTopicStatus
+from nebula.wire.queue_restrictions import MAX_RUNNING_PER_KEY
 from tests.support.apis import Api
 from tests.system.simulation.test_job_retries import MAILS, REPORTS, RETRIES, Program, SceneCase
 
@@ -113,6 +115,28 @@ class ResetTests(RetryCase):
         self.cluster.send(MAILS, ["healthy"] * 2)
         self.cluster.run_for(0.5)
         self.assertEqual((self.reset(3), self.remaining()), (2, [3]))
+
+    def test_retries_behind_a_position(self):
+        """If this failed, a key at its limit would hold back the retries of others, or a reset would lose its retries,
+        or take finished ones for waiting."""
+
+        def handle(job):
+            if not job.redelivered:
+                raise Retry(3, count=False)
+            self.note(job)
+            return worker.pause(8) if job.key == b"a" else None
+
+        self.patch(tenants, "MAX_RUNS", 10)
+        self.do(self.admin.alter_group_configs(MAILS, {MAX_RUNNING_PER_KEY: 1}))
+        self.do(self.admin.publish_many(MAILS, [(key, "job") for key in "ab" * 20]))
+        worker = Program(self.cluster, handle, concurrency=2)
+        self.wait_for(21)
+        self.assertEqual([job.offset for job in self.seen if job.key == b"a"], [0])
+        worker.deploy()
+        self.cluster.run_for(9.0)
+        self.seen.clear()
+        self.assertEqual(self.reset("latest", dry_run=True), 19)
+        self.assertEqual((self.reset(30), self.remaining()), (0, [*range(2, 30, 2), *range(30, 40)]))
 
     def test_a_skip_keeps_later_retries(self):
         """If this failed, skipping one stuck job would delete the later jobs that wait for a retry."""
