@@ -21,6 +21,7 @@ from typing import NamedTuple
 from many_partitions import cpu_s
 
 from nebula.client import Message, NebulaClient
+from nebula.cluster.shares.tenants import MAX_LINES
 from nebula.testing.processes import eventually
 from nebula.testing.watched import WatchedCluster
 from nebula.wire.queue_restrictions import FAIR_KEYS, MAX_RUNNING_PER_KEY
@@ -147,11 +148,11 @@ class TenantFigures:
         yield {"plain_per_s": round(plain), "fair_per_s": round(fair), "met": fair >= 0.8 * plain}
 
     def growth(self) -> Iterator[Figures]:
-        """Where each job has its own key, the larger number is that of the flood, which is within the bound."""
+        """Where each job has its own key, the larger number is the bound on waiting keys."""
         flood = self._options.flood
         for keys, key_of, sizes in (
             ("one", lambda _number: "flood", (flood, 10 * flood)),
-            ("all different", "key-{}".format, (flood // 10, flood)),
+            ("all different", "key-{}".format, (MAX_LINES // 10, MAX_LINES)),
         ):
             (seconds, mib), (more_seconds, more_mib) = (self._reading(key_of, size) for size in sizes)
             is_linear = more_seconds <= 15 * max(0.05, seconds) and more_mib <= 15 * max(1.0, mib)
