@@ -49,11 +49,11 @@ class CommittedRetry(NamedTuple):
 def encode_retries(
     committed: Offset, retries: Sequence[CommittedRetry], max_length: int, cause: WaitCause = NO_CAUSE
 ) -> str:
-    """Encode the suffix of a commit's metadata. It is empty without retries, or if not even their count fits."""
+    """Encode the suffix of a commit's metadata. It is empty without retries or a stop, or if it has no room."""
     head, data, previous = f"{RETRIES_PREFIX}{committed}:{len(retries)}:", b"", CommittedRetry()
     if cause != NO_CAUSE and (error := _ERROR_TYPE.match(cause.error)):
         head = f"{RETRIES_PREFIX}why:{cause.is_stopped:d}:{error[0]}{head}"
-    if not retries or len(head) > max_length:
+    if not (retries or cause.is_stopped) or len(head) > max_length:
         return ""
     for retry in retries:
         row = b"".join(encode_varint(field - before) for field, before in zip(retry, previous, strict=True))
