@@ -2,17 +2,21 @@
 
 import random
 from collections import Counter
+from itertools import batched
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.client import Consume
+from nebula.client.core.jobs import progress
 from nebula.client.core.jobs.job import JobOutcome
 from nebula.client.core.jobs.policy import FailedAttempt, NoRetry, RetryRules, decide
 from nebula.client.core.jobs.source import SourceOptions
 from nebula.client.core.membership.commits import CommittedOffset
 from nebula.model import TopicPartition
 from nebula.records.committed_progress import MAX_WAITING_KEYS, describe_waiting, metadata_of
+from nebula.records.job_selection import JobSelection
 from nebula.records.record import build_batch
+from nebula.records.worker_orders import JobOrder
 from tests.client.coordinator import Coordinator
 from tests.client.test_group import BEAT
 from tests.client.world import World
@@ -24,11 +28,14 @@ TP = TopicPartition("stars", 0)
 
 
 class WaitingKeyCase(SynchronousTestCase):
-    """One partition, and workers that fail while `fails(record)`."""
+    """One partition of each topic, and workers that fail while `fails(record)`."""
+
+    topics = ("stars",)
 
     def begin(self, keys, **settings):
         self.world, self.keys = World(**BEAT, **settings), []
-        self.world.topic("stars", 1)
+        for topic in self.topics:
+            self.world.topic(topic, 1)
         self.publish(keys)
         self.server = Coordinator(self.world)
         self.finished, self.dead, self.failing = [], [], set()
@@ -45,7 +52,7 @@ class WaitingKeyCase(SynchronousTestCase):
     def worker(self, buffer=20, seconds=lambda _record: 0, retry_for=1000.0, max_pause=1.0):
         core, rules = self.world.core, RetryRules(retry_for=retry_for, max_pause=max_pause, give_up_on=())
         options = SourceOptions(4, "key", buffer, 5.0, rules=rules)
-        source = self.world.call(core.job_source(["stars"], core.deadline(None), Consume(group="g"), options))
+        source = self.world.call(core.job_source([*self.topics], core.deadline(None), Consume(group="g"), options))
 
         def end(job, now):
             if not self.fails(job.record):
@@ -122,6 +129,14 @@ class WaitingKeyTests(WaitingKeyCase):
         self.world.run(6.0)
         self.assert_each_once_in_order()
 
+    def test_hanging_keys_at_a_bound(self):
+        """If this failed, nothing would say that a worker reads no further, unless one of its records had failed."""
+        self.patch(progress, "MAX_WAITING_KEYS", 1)
+        self.begin([b"slow", b"slower", b"good"] * 50)
+        self.worker(seconds=lambda record: 0 if record.key == b"good" else 60.0)
+        self.world.run(10.0)
+        self.assertRegex(self.report(), "^1 key with .* reads no further$")
+
     def inherit(self, listed, end):
         self.begin([b"bad", b"good"] * 50)
         self.failing.add(0)
@@ -168,6 +183,7 @@ class WaitingKeyTests(WaitingKeyCase):
         for seed in range(12):
             rng = random.Random(seed)
             names = [b"%d" % index for index in range(rng.choice((2, 5, 20)))]
+            self.rng = rng
             self.begin(rng.choices(names, k=400), partition_fetch_bytes=rng.choice((500, 1 << 20)))
             options = {"buffer": rng.choice((3, 20, 150)), "seconds": lambda _record, rng=rng: rng.random() / 100}
             source = self.worker(**options)
@@ -196,3 +212,78 @@ class WaitingKeyTests(WaitingKeyCase):
         published_at = self.world.loop.now
         self.world.run(12.0)
         self.assertApproximates(self.dead[30][1] - published_at, 10.0, 0.7)
+
+
+class TwoTopicTests(WaitingKeyCase):
+    """A record's timestamp is its number among those of both topics."""
+
+    topics, rng = ("stars", "moons"), None
+
+    def publish(self, keys):
+        """Publish pairs of records to the topics in turn, or each record to a random one."""
+        rows = {topic: [] for topic in self.topics}
+        for number, key in enumerate(keys, len(self.keys)):
+            topic = self.rng.choice(self.topics) if self.rng else self.topics[number // 2 % 2]
+            rows[topic].append((key, b"", (), number))
+        self.keys += keys
+        for topic, some in rows.items():
+            for batch in batched(some, 50, strict=False):
+                self.world.logs[topic, 0].append(build_batch(batch))
+
+    def assert_each_once_in_order(self):
+        found = [(each.key, each.timestamp) for each in sorted(self.finished, key=lambda at: at.key)]
+        self.assertEqual(found, sorted((key, number) for number, key in enumerate(self.keys)))
+        self.assertEqual(sum(self.server.offsets.values()), len(self.keys))
+
+    def test_a_failing_key(self):
+        """If this failed, a failing key would stop the other topic, or its records would change their order."""
+        self.begin([b"bad", b"good"] * 200)
+        self.failing.add(b"bad")
+        for finished in 200, 210:
+            source = self.worker()
+            self.world.run(3.0)
+            self.assertEqual(len(self.finished), finished)
+            self.assertLessEqual(self.in_memory(source), 20)
+            self.stop(source)
+            self.publish([b"bad", b"good"] * 10)
+        self.failing.clear()
+        self.worker()
+        self.world.run(6.0)
+        self.assert_each_once_in_order()
+
+    def test_a_discard_of_the_key(self):
+        """If this failed, `job discard --key` would miss a key's records in a topic where none is in memory."""
+        self.begin([b"bad", b"good"] * 100)
+        self.failing.add(b"bad")
+        source = self.worker()
+        self.world.run(3.0)
+        for topic in self.topics[::-1]:
+            order = JobOrder("discard", True, topic, 0, [(0, 100)], JobSelection(key="bad"), ["ready", "retrying"])
+            self.assertEqual(self.world.call(source._carry_out(order)).jobs, 50)
+        self.world.run(3.0)
+        self.assertEqual((len(self.finished), list(self.server.offsets.values())), (100, [100, 100]))
+
+    def test_bad_records_do_not_add_up(self):
+        """If this failed, a key's bad records would hold it for the whole retry time in each topic."""
+        self.begin([b"bad"] * 8)
+        self.failing.add(b"bad")
+        self.worker(retry_for=5.0)
+        self.world.run(7.0)
+        self.assertEqual(len(self.dead), 8)
+
+    @in_tier("gate")
+    def test_more_keys_than_a_commit_holds(self):
+        """If this failed, keys beyond the bound would lose their order, or the readers would wait for each other."""
+        self.rng = random.Random(1)
+        self.begin([b"%d" % (index % 300) for index in range(3000)])
+        self.failing.update(self.keys)
+        source = self.worker(buffer=800)
+        self.world.run(5.0)
+        self.assertIn("200 keys", self.report())
+        self.stop(source)
+        self.failing.clear()
+        self.worker(buffer=800)
+        self.world.run(15.0)
+        self.assert_each_once_in_order()
+
+    test_random_failures_and_deployments = WaitingKeyTests.test_random_failures_and_deployments

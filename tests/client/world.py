@@ -320,6 +320,7 @@ class World:
                     row.update(
                         high_watermark=log.end, log_start_offset=log.start, records=log.read(part["fetch_offset"])
                     )
+                    row["last_stable_offset"] = log.end
                     if not log.start <= part["fetch_offset"] <= log.end:
                         row.update(error_code=errors.OFFSET_OUT_OF_RANGE, records=b"")
                 rows.append(row)

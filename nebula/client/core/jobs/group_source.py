@@ -4,12 +4,12 @@ A failed record waits in the worker, because the later records of its key must w
 buffer, they are dropped and read again later: see `nebula.client.core.jobs.progress`.
 
 Topics with equal partition counts have a key in the same partition. So these partitions enter the backlog together, in
-the order of their records' timestamps. Otherwise a replay would run all payments before their orders. For the same
-reason, a partition stops at a record whose key has dropped records in one of the others.
+the order of their records' timestamps. Otherwise a replay would run all payments before their orders. The records of a
+waiting key are read again in that order too.
 """
 
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Hashable, Mapping, Sequence
 
 from nebula.client.core.connections.cluster import Cluster
@@ -17,7 +17,7 @@ from nebula.client.core.consuming.positions import ReadPosition
 from nebula.client.core.jobs.job import FINISHED, SETTLED, WAITING, AttemptHistory, FetchedJob, JobState, NextAttempt
 from nebula.client.core.jobs.orders import follow_orders
 from nebula.client.core.jobs.policy import KeyDelay, WaitingPlace, choose_wait, used_by_delay
-from nebula.client.core.jobs.progress import BufferShare, HandledOffsets
+from nebula.client.core.jobs.progress import ONLY_TOPIC, BufferShare, HandledOffsets, TopicTurn
 from nebula.client.core.jobs.second_reader import SecondReader
 from nebula.client.core.jobs.source import RANK_STEP, BufferedSource, SourceOptions
 from nebula.client.core.loop import LoopTimer, Task
@@ -33,8 +33,9 @@ from nebula.records.worker_orders import JobOrder, WorkerResult
 
 BUFFER_BYTES = 64 << 20
 """The maximum size of the keys and values in a backlog. Each partition may exceed its share by one record."""
-HOLD_CHECK_S = 0.1
-"""Seconds between two searches for the keys that keep a full buffer from emptying."""
+HOLD_CHECK_S, HELD_KEY_S = 0.1, 0.0001
+"""Seconds between two searches for the keys that keep a full buffer from emptying, and more for each key that was
+found. So the searches take a small share of the time, even while thousands of keys wait at a bound."""
 SLOW_S = 1.0
 """Seconds after which a running record counts as holding its key, if another handler is idle."""
 MAX_DELAYED_KEYS = 10_000
@@ -79,10 +80,11 @@ class GroupSource(BufferedSource[HandledOffsets]):
         return job.history._replace(failing_since=now - used_by_delay(rules, delay, job.record.timestamp))
 
     def note_dead_letter(self, job: GroupJob, now: float) -> None:
-        if job.key is not None and (since := job.history.failing_since) is not None:
-            self._delays[job.partition.position.tp, job.key] = KeyDelay(
-                now - since, self._cluster.environment.wall_ms(), job.partition.position.high
-            )
+        if job.key is None or (since := job.history.failing_since) is None:
+            return
+        for each in job.partition, *self._in_other_topics(job.partition):
+            delay = KeyDelay(now - since, self._cluster.environment.wall_ms(), each.position.high)
+            self._delays[each.position.tp, job.key] = delay
             if len(self._delays) > MAX_DELAYED_KEYS:
                 self._delays.pop(next(iter(self._delays.copy()), None), None)
 
@@ -104,9 +106,7 @@ class GroupSource(BufferedSource[HandledOffsets]):
             moved = [each for each in filling if self._admit(each, share)]
             numbers = {each.position.tp.partition for each in moved}  # these partitions of other topics may go on
             filling = [each for each in filling if each.position.tp.partition in numbers]
-        for each in reading:
-            if each.keys:
-                self._serve_waiting_keys(each, share)
+        self._serve_waiting_keys([each for each in reading if each.keys], share)
         if self.options.order == "key" and self._loop.now >= self._next_hold_check:
             self._let_keys_wait({each for each in reading if each.fetched}, share)
         if self._orders is None and any(each.retries or each.keys for each in reading):
@@ -122,30 +122,47 @@ class GroupSource(BufferedSource[HandledOffsets]):
         if not progress.refill():
             return False
         count = len(progress.fetched)
-        self._add(progress, progress.admit(share, *self._turn_of(progress.position.tp)))
+        self._add(progress, progress.admit(share, self._turn_of(progress)))
         return len(progress.fetched) < count
 
-    def _turn_of(self, tp: TopicPartition) -> tuple[float, set[bytes]]:
-        """The timestamp, and the digests of the keys, at which a partition waits for the same one of other topics."""
-        end_ms, behind, count_of = math.inf, set[bytes](), self._cluster.metadata.partitions
-        if len(self._merged) > 1 and tp.topic in self._merged:
-            is_later_topic = False
-            for topic in self._merged:
-                other = self._progress.get(TopicPartition(topic, tp.partition))
-                if topic == tp.topic:
-                    is_later_topic = True
-                elif other is not None and other.position.limit and count_of(topic) == count_of(tp.topic):
-                    end_ms = min(end_ms, other.next_timestamp() + is_later_topic)
-                    behind.update(other.keys_behind())
-        return end_ms, behind
+    def _in_other_topics(self, progress: HandledOffsets) -> list[HandledOffsets]:
+        """The partitions whose records are merged with this one's by time."""
+        (topic, number), count_of = progress.position.tp, self._cluster.metadata.partitions
+        if len(self._merged) < 2 or topic not in self._merged:
+            return []
+        topics = [each for each in self._merged if each != topic and count_of(each) == count_of(topic)]
+        found = (self._progress.get(TopicPartition(each, number)) for each in topics)
+        return [each for each in found if each is not None and each.position.limit]
 
-    def _serve_waiting_keys(self, progress: HandledOffsets, share: BufferShare) -> None:
-        behind = len(progress.keys_behind())
-        while (records := self._second_reader.read(progress, share)) is not None:
-            self._add(progress, records)
-        if len(progress.keys_behind()) < behind:  # another topic may have stopped at such a key
+    def _turn_of(self, progress: HandledOffsets) -> TopicTurn:
+        if not (others := self._in_other_topics(progress)):
+            return ONLY_TOPIC
+        end_ms, keys, rank_of = math.inf, dict[bytes, float](), self._merged.index
+        for other in others:
+            is_later_topic = rank_of(other.position.tp.topic) > rank_of(progress.position.tp.topic)
+            end_ms = min(end_ms, other.next_timestamp() + is_later_topic)
+            for digest, unread_ms in other.unread_timestamps().items():
+                keys[digest] = min(keys.get(digest, math.inf), unread_ms + is_later_topic)
+        return TopicTurn(end_ms, keys)
+
+    def _serve_waiting_keys(self, partitions: list[HandledOffsets], share: BufferShare) -> None:
+        """Add the records that the second reader has for these partitions, and release the keys that have caught up."""
+        reading = partitions
+        while reading:
+            numbers = {each.position.tp.partition for each in reading if self._read_again(each, share)}
+            reading = [each for each in reading if each.position.tp.partition in numbers]
+        for each in partitions:
+            unfinished = (other.unfinished_keys() for other in self._in_other_topics(each))
+            each.keep_keys(each.unfinished_keys().union(*unfinished))
+
+    def _read_again(self, progress: HandledOffsets, share: BufferShare) -> bool:
+        """Move some of the second reader's records into the backlog. Returns whether the reader has advanced."""
+        if (records := self._second_reader.read(progress, share, turn := self._turn_of(progress))) is None:
+            return False
+        self._add(progress, records)
+        if turn is not ONLY_TOPIC:  # the first reader of another topic may have stopped at one of these keys
             self.pump_soon()
-        progress.release_keys()
+        return True
 
     def _let_keys_wait(self, full: set[HandledOffsets], share: BufferShare) -> None:
         """Make room in full partitions, by dropping the records that wait behind a failed or slow one."""
@@ -156,15 +173,19 @@ class GroupSource(BufferedSource[HandledOffsets]):
             return
         is_idle = not backlog.ready and len(self._running_since) < self.options.concurrency
         slow = [job for job, since in self._running_since.items() if is_idle and now - since >= SLOW_S]
-        held = defaultdict[HandledOffsets, list[list[Message]]](list)
-        for job in (*backlog.paused(), *slow):
-            jobs = backlog.with_blocked(job) if job.key is not None and job.partition in full else []
-            if jobs and all(each.partition is job.partition for each in jobs):  # a position covers one partition
-                held[job.partition].append([each.record for each in jobs])
-        for progress, keys in held.items():
-            for records in progress.choose_waiting(keys, share):
-                progress.let_wait(records, backlog.drop_blocked(self._key_of(records[0])))
-                self.pump_soon()
+        slow.sort(key=lambda job: job.number)
+        held = {job.key: backlog.with_blocked(job) for job in (*backlog.paused(), *slow) if job.key is not None}
+        self._next_hold_check += HELD_KEY_S * len(held)
+        parts = {key: _records_by_partition(jobs) for key, jobs in held.items()}
+        for progress in (each for each in self._progress.values() if each in full):
+            for records in progress.choose_waiting([at[progress] for at in parts.values() if progress in at], share):
+                of_key = parts.pop(key := self._key_of(records[0]))
+                if all(each is progress or each.may_wait(part) for each, part in of_key.items()):
+                    kept = len(held[key]) - backlog.drop_blocked(key)
+                    dropped = Counter(job.partition for job in held[key][kept:])
+                    for each, part in of_key.items():
+                        each.let_wait(part, dropped[each])
+                    self.pump_soon()
 
     def _add(self, progress: HandledOffsets, records: list[Message]) -> None:
         key_of = self._key_of
@@ -248,7 +269,7 @@ class GroupSource(BufferedSource[HandledOffsets]):
         """Discard or count the records before the frontier of a key that has failed or has a position."""
         jobs = [job for job in self.backlog.jobs() if job.partition is progress]
         jobs = [job for job in jobs if key_name(job.record.key) == order.jobs.key]
-        key = next(filter(None, (progress.waiting_key(job.record) for job in jobs)), None)
+        key = next((each for each in progress.keys.values() if each.name == order.jobs.key), None)
         if key is None and not any(job.record.offset in progress.retries for job in jobs):
             return WorkerResult(0, [])
         end = min(progress.frontier, order.ranges[-1][1])
@@ -283,7 +304,7 @@ class GroupSource(BufferedSource[HandledOffsets]):
         if stale:
             self.backlog.drop(lambda job: job.partition in stale)
             self._progress = {tp: each for tp, each in self._progress.items() if each not in stale}
-        for tp in positions.keys() - self._progress.keys():
+        for tp in [each for each in positions if each not in self._progress]:
             self._progress[tp] = HandledOffsets(positions[tp], self._starts.pop(tp, None))
 
     def revoke(self, reads: Sequence[ReadPosition]) -> None:
@@ -303,3 +324,10 @@ class GroupSource(BufferedSource[HandledOffsets]):
     def note_committed(self, commits: Mapping[TopicPartition, CommittedOffset]) -> None:
         for tp in commits.keys() & self._progress.keys():
             self._progress[tp].committed = commits[tp]
+
+
+def _records_by_partition(jobs: list[GroupJob]) -> dict[HandledOffsets, list[Message]]:
+    records = defaultdict[HandledOffsets, list[Message]](list)
+    for job in jobs:
+        records[job.partition].append(job.record)
+    return records

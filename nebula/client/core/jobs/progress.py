@@ -22,6 +22,8 @@ format. The rules below make it exact:
 4. Keys are known by their digests. Two keys with one digest share a position, which can delay and repeat the records
    of the healthy one, and skips none.
 5. The worker reads ahead, and lets keys wait, only as far as a commit can describe that.
+6. If the worker merges topics by time, a key that has a position in one of them gets one in the others too. Both
+   readers drop its record while another topic has an earlier one that is unread (`TopicTurn`).
 
 The waiting keys share a second buffer as large as the first. So memory and commits grow with their number, up to
 `MAX_WAITING_KEYS`, and not with their records. Further keys wait in the first buffer, which stops the partition when it
@@ -30,7 +32,7 @@ is full.
 
 import math
 from collections import deque
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from nebula.client.core.consuming.positions import ReadPosition
@@ -39,6 +41,7 @@ from nebula.client.core.records.building import Message
 from nebula.model import Offset
 from nebula.records.committed_progress import MAX_WAITING_KEYS, KeyPosition, WorkerCommit, key_digest
 from nebula.records.committed_retries import WaitCause, decode_cause
+from nebula.records.job_selection import key_name
 
 MAX_BITS = 20_000
 """The offsets that the form `bits` can describe."""
@@ -61,12 +64,27 @@ class BufferShare(NamedTuple):
     nbytes: int
 
 
+class TopicTurn(NamedTuple):
+    """The timestamps at which a partition's records wait for those of the same partition in other topics."""
+
+    end_ms: float = math.inf
+    keys: Mapping[bytes, float] = {}
+    """The same for each key that has a position in one of the others, by its digest."""
+
+    def allows(self, digest: bytes, timestamp: float) -> bool:
+        return timestamp < min(self.end_ms, self.keys.get(digest, math.inf))
+
+
+ONLY_TOPIC = TopicTurn()
+
+
 class WaitingKey:
     """A key with a position of its own."""
 
-    __slots__ = ("arrived", "count", "is_inherited", "nbytes", "previewed", "since", "unfinished", "unread")
-
-    def __init__(self, since: Offset, count: int = 0, is_inherited: bool = False) -> None:
+    def __init__(self, digest: bytes, since: Offset, count: int = 0, is_inherited: bool = False) -> None:
+        self.digest = digest
+        self.name: str | None = None
+        """The name by which operators select the key; None until one of its records is read."""
         self.is_inherited = is_inherited
         """Whether the position is that of the previous reader's commit."""
         self.since = since
@@ -76,6 +94,8 @@ class WaitingKey:
         self.nbytes = 0
         self.unread: Offset | None = since
         """The offset from which its records must be read again; None if the first reader has dropped none."""
+        self.unread_ms = -math.inf
+        """The timestamp of the first of these records, or that of an earlier one."""
         self.count = count
         """Its unfinished records before the frontier. This only informs: compaction can make it too high."""
         self.arrived = 0
@@ -85,6 +105,14 @@ class WaitingKey:
 
     def has_room(self, share: BufferShare) -> bool:
         return len(self.unfinished) < share.records and self.nbytes < share.nbytes
+
+    def may_hold(self, record: Message, share: BufferShare, turn: TopicTurn) -> bool:
+        """Whether the key's next record may enter the backlog. Otherwise the key is unread from there on."""
+        self.name = self.name or key_name(record.key)
+        if self.has_room(share) and turn.allows(self.digest, record.timestamp):
+            return True
+        self.unread, self.unread_ms = record.offset, record.timestamp
+        return False
 
     def hold(self, offset: Offset, size: int) -> None:
         self.unfinished[offset] = size
@@ -114,7 +142,7 @@ class HandledOffsets:
         inherited = WorkerCommit.decode(committed or (-1, ""))
         self._inherited, self._inherited_end = set(inherited.listed), inherited.end
         """The records before this end that the previous reader has listed."""
-        self.keys = {digest: WaitingKey(*each, is_inherited=True) for digest, each in inherited.keys.items()}
+        self.keys = {digest: WaitingKey(digest, *each, is_inherited=True) for digest, each in inherited.keys.items()}
         """The waiting keys, by their digests."""
         self._out_of_order: dict[bytes | None, Offset] = {}
         """For the keys of the inherited list, their last finished record, such as one that an operator has skipped."""
@@ -153,26 +181,37 @@ class HandledOffsets:
         is_at_end = position.caught_up is not None and position.caught_up.offset == position.fetch_at
         return math.inf if is_at_end else -math.inf
 
-    def keys_behind(self) -> list[bytes]:
-        """The digests of the waiting keys that have records before the frontier which are not in memory."""
-        return [digest for digest, key in self.keys.items() if key.unread is not None and key.unread < self.frontier]
+    def unread_timestamps(self) -> dict[bytes, float]:
+        """For each waiting key, the time from which it has dropped records; infinity if it has none."""
+        frontier = self.frontier
+        return {
+            digest: key.unread_ms if key.unread is not None and key.unread < frontier else math.inf
+            for digest, key in self.keys.items()
+        }
 
-    def admit(self, share: BufferShare, before_ms: float = math.inf, behind: Collection[bytes] = ()) -> list[Message]:
-        """Mark fetched records as unfinished and return them, as long as the backlog stays within its share and a
-        commit can describe it. Stop at a timestamp from `before_ms` on, and at a key whose digest is in `behind`.
+    def admit(self, share: BufferShare, turn: TopicTurn = ONLY_TOPIC) -> list[Message]:
+        """Mark fetched records as unfinished and return them, as long as the backlog stays within its share, a commit
+        can describe it, and it is this topic's turn.
         """
+        before_ms, elsewhere = turn
         fetched, unfinished, keys, admitted = self.fetched, self.unfinished, self.keys, []
         (max_records, max_bytes), (max_bits, max_gaps) = share, _listable(len(keys))
         key_share, first, inherited_end = self.key_share(share), next(iter(unfinished), None), self._inherited_end
         while fetched:
             record = fetched[0]
             offset = record.offset
-            if record.timestamp >= before_ms or (behind and key_digest(record.key or b"") in behind):
+            if record.timestamp >= before_ms:
                 break
             if keys and (key := self.waiting_key(record)) is not None:
-                if self._pass_to_key(key, record, key_share):
+                if self._pass_to_key(key, record, key_share, turn):
                     admitted.append(record)
             elif offset >= inherited_end or offset in self._inherited:
+                if elsewhere and record.key is not None and (digest := key_digest(record.key)) in elsewhere:
+                    if digest not in keys and self.may_wait([record]):
+                        keys[digest] = WaitingKey(digest, offset)
+                        return admitted + self.admit(share, turn)
+                    if not turn.allows(digest, record.timestamp):
+                        break
                 if len(unfinished) >= max_records or self.nbytes >= max_bytes:
                     break
                 if first is None:
@@ -189,17 +228,14 @@ class HandledOffsets:
             fetched.popleft()
         return admitted
 
-    def _pass_to_key(self, key: WaitingKey, record: Message, share: BufferShare) -> bool:
+    def _pass_to_key(self, key: WaitingKey, record: Message, share: BufferShare, turn: TopicTurn) -> bool:
         """Count a record of the first reader for its waiting key. Returns whether the key keeps it in memory."""
         if not self._was_finished(record):
             key.count += 1
             key.arrived += 1
         elif not key.is_inherited:
             return False
-        if key.unread is not None and key.unread < record.offset:
-            return False
-        if not key.has_room(share):
-            key.unread = record.offset
+        if (key.unread is not None and key.unread < record.offset) or not key.may_hold(record, share, turn):
             return False
         key.unread = None
         key.hold(record.offset, _size(record))
@@ -249,6 +285,14 @@ class HandledOffsets:
             del new[len(new) // 2 :]
         return too_large + new
 
+    def may_wait(self, records: Sequence[Message]) -> bool:
+        """Whether a position can cover these records of a key, because the key waits in another partition."""
+        first = records[0]
+        if (key := self.keys.get(key_digest(first.key or b""))) is not None:
+            return first.offset in key.unfinished
+        is_in_order = self._out_of_order.get(first.key, -1) <= first.offset
+        return is_in_order and len(self.keys) < MAX_WAITING_KEYS and self._can_describe([records])
+
     def _can_describe(self, new_keys: Sequence[Sequence[Message]]) -> bool:
         covered = {record.offset for records in new_keys for record in records}
         keys = {records[0].key for records in new_keys}
@@ -258,24 +302,25 @@ class HandledOffsets:
         return len(listed) <= max_gaps or listed[-1] - listed[0] < max_bits
 
     def let_wait(self, records: Sequence[Message], dropped: int) -> None:
-        """Give a key of `choose_waiting` a position. The last `dropped` of its records have left the backlog."""
+        """Give a key of `choose_waiting` or `may_wait` a position. Its last `dropped` records have left the backlog."""
         digest = key_digest(records[0].key or b"")
         if (key := self.keys.get(digest)) is None:
-            key = self.keys[digest] = WaitingKey(records[0].offset)
-            key.unread = None
+            key = self.keys[digest] = WaitingKey(digest, records[0].offset)
+            key.name, key.unread = key_name(records[0].key), None
         for record in records:
             if record.offset not in key.unfinished:
                 self.nbytes -= (size := self.unfinished.pop(record.offset))
                 key.hold(record.offset, size)
                 key.count += 1
         if dropped:
-            first = records[-dropped].offset
-            key.unread = first if key.unread is None else min(first, key.unread)
+            first = records[-dropped]
+            if key.unread is None or first.offset < key.unread:
+                key.unread, key.unread_ms = first.offset, first.timestamp
             for record in records[-dropped:]:
                 key.drop(record.offset)
             key.unfinished = dict(key.unfinished)  # a dict keeps the memory of removed items
 
-    def wanted_key(self, share: BufferShare) -> WaitingKey | None:
+    def wanted_key(self, share: BufferShare, turn: TopicTurn) -> WaitingKey | None:
         """The key for which the second reader is to read next: of those that need records, the one furthest behind.
 
         The reader then passes the positions of the others, and serves them too.
@@ -288,24 +333,24 @@ class HandledOffsets:
             and key.unread < frontier
             and key.has_room(half)
             and next(iter(key.unfinished), None) not in self.retries
+            and (key.unread_ms == -math.inf or turn.allows(key.digest, key.unread_ms))
         ]
         return min(wanting, key=lambda key: key.unread or 0, default=None)
 
     def readmit(
-        self, records: deque[Message], offsets: range, wanted: WaitingKey, share: BufferShare
+        self, records: deque[Message], offsets: range, wanted: WaitingKey, share: BufferShare, turn: TopicTurn
     ) -> tuple[list[Message], Offset]:
-        """Take the waiting keys' records from those of the second reader, until `wanted` has its share.
+        """Take the waiting keys' records from those of the second reader, until `wanted` can take no more.
 
         :param offsets: the range of which `records` has all records.
         :return: the records for the backlog, and the offset from which `records` is complete afterwards.
         """
         share, frontier, admitted = self.key_share(share), self.frontier, []
         served = {key for key in self.keys.values() if key.unread is not None and key.unread >= offsets.start}
-        while records and records[0].offset < frontier and wanted.has_room(share):
+        while records and records[0].offset < frontier and wanted in served and wanted.has_room(share):
             record = records.popleft()
             if (key := self.waiting_key(record)) in served and key is not None and record.offset >= (key.unread or 0):
-                if not key.has_room(share):
-                    key.unread = record.offset
+                if not key.may_hold(record, share, turn):
                     served.remove(key)
                 elif record.offset not in key.unfinished and (key.is_inherited or not self._was_finished(record)):
                     key.hold(record.offset, _size(record))
@@ -315,12 +360,15 @@ class HandledOffsets:
             key.unread = None if reached >= frontier > (key.unread or 0) else max(reached, key.unread or 0)
         return admitted, reached
 
-    def release_keys(self) -> None:
-        """Remove the positions of the keys that have caught up."""
-        if (frontier := self.frontier) >= self._inherited_end:
-            self.keys = {
-                digest: key for digest, key in self.keys.items() if key.unfinished or self._position(key) < frontier
-            }
+    def unfinished_keys(self) -> set[bytes]:
+        """The digests of the waiting keys that have not caught up."""
+        frontier = self.frontier
+        return {digest for digest, key in self.keys.items() if key.unfinished or self._position(key) < frontier}
+
+    def keep_keys(self, digests: Container[bytes]) -> None:
+        """Remove the positions of all other keys, which must have caught up."""
+        if self.frontier >= self._inherited_end:
+            self.keys = {digest: key for digest, key in self.keys.items() if digest in digests}
 
     def discard_before(self, key: WaitingKey, end: Offset, is_dry: bool) -> int:
         """Give up a waiting key's records before `end` that are not in memory, and return their number.

@@ -1,12 +1,13 @@
 """The reader that fetches the records of waiting keys again. `nebula.client.core.jobs.progress` has its rules."""
 
+from bisect import bisect_left
 from collections import deque
 from collections.abc import Callable, Collection
 from dataclasses import dataclass, field
 
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.consuming.consumer import Consumer
-from nebula.client.core.jobs.progress import TAKE_RECORDS, BufferShare, HandledOffsets
+from nebula.client.core.jobs.progress import TAKE_RECORDS, BufferShare, HandledOffsets, TopicTurn
 from nebula.client.core.membership.group import GroupConsumer
 from nebula.client.core.records.building import Message
 from nebula.model import Offset
@@ -19,6 +20,8 @@ class RereadRecords:
     start: Offset
     """The offset from which `records` has all that were taken from the position."""
     records: deque[Message] = field(default_factory=deque)
+    taken: list[Message] = field(default_factory=list)
+    """The records that were last taken from the position. A key can go back among them without a fetch."""
 
 
 class SecondReader:
@@ -46,9 +49,9 @@ class SecondReader:
     def _assign(self) -> None:
         self._consumer.assign({each.position.tp: read.start for each, read in self._partitions.items()}, self._reset)
 
-    def read(self, progress: HandledOffsets, share: BufferShare) -> list[Message] | None:
+    def read(self, progress: HandledOffsets, share: BufferShare, turn: TopicTurn) -> list[Message] | None:
         """The next records for the backlog, which may be none; None if nothing can be read now."""
-        if (key := progress.wanted_key(share)) is None or key.unread is None:
+        if (key := progress.wanted_key(share, turn)) is None or key.unread is None:
             return None
         tp = progress.position.tp
         if (read := self._partitions.get(progress)) is None:
@@ -56,14 +59,18 @@ class SecondReader:
             self._assign()
             self._consumer.position(tp).source = progress.position.source
         position = self._consumer.position(tp)
+        if read.taken and read.taken[0].offset <= key.unread < read.start:
+            index = bisect_left(read.taken, key.unread, key=lambda record: record.offset)
+            read.start, read.records = key.unread, deque(read.taken[index:])
         if key.unread < read.start or 0 <= position.fetch_at < key.unread:
             read = self._partitions[progress] = RereadRecords(key.unread)
             self._consumer.seek(tp, key.unread)
         if not read.records:
-            read.records += position.take(TAKE_RECORDS, mark=True)
+            read.taken = position.take(TAKE_RECORDS, mark=True)
+            read.records += read.taken
             position.settle()
         start = read.start
-        records, read.start = progress.readmit(read.records, range(start, position.handed), key, share)
+        records, read.start = progress.readmit(read.records, range(start, position.handed), key, share, turn)
         return records if read.start > start else None
 
     def close(self) -> None:
