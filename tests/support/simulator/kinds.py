@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tests.support.simulator.cluster.damage import DamagedDisks
+from tests.support.simulator.cluster.failing_keys import FailingKeyWorld
 from tests.support.simulator.cluster.handovers import HandoverComparison
 from tests.support.simulator.cluster.job_limits import LimitedWorld
 from tests.support.simulator.cluster.job_steering import LateOrderWorld, SteeredWorld
@@ -124,6 +125,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "long jobs": LongJobsWorld,
     "jobs of tenants": TenantWorld,
     "interleaved tenants": InterleavedWorld,
+    "failing keys": FailingKeyWorld,
     "long jobs of tenants": LongTenantJobsWorld,
     "jobs of the queue loop": lambda seed: JobWorld(seed, LoopWorker),
     "jobs of Celery": lambda seed: JobWorld(seed, CeleryWorker),

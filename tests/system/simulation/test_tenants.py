@@ -5,6 +5,7 @@ import math
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.wire.queue_restrictions import FAIR_KEYS, MAX_RUNNING_PER_KEY
+from tests.support.simulator.cluster.failing_keys import FailingKeyWorld
 from tests.support.simulator.cluster.job_tenants import (
     QUEUE,
     InterleavedWorld,
@@ -64,6 +65,11 @@ class TenantTests(SynchronousTestCase):
     def test_interleaved_keys(self):
         """If this failed, handlers would idle behind a tenant at its limit, or a new leader lose or repeat its jobs."""
         InterleavedWorld(1).run()
+
+    def test_failing_keys_of_a_consumer_group(self):
+        """If this failed, a crash or a rebalance would leave handlers idle behind a failing key, or lose its order."""
+        for seed in 1, 2:
+            FailingKeyWorld(seed).run()
 
     def test_the_limit_holds_while_leaders_change(self):
         """If this failed, a new leader or allocator would start a tenant's jobs beside those that still run."""
