@@ -13,6 +13,10 @@ from nebula.cluster.shares import SharePartition, ShareSettings
 from nebula.cluster.shares.positions import Tenant
 from nebula.cluster.shares.tenant_allocation import HANDOVER_S
 from nebula.cluster.shares.tenants import FairPartition, TenantTurns
+from nebula.errors.words import format_count, format_duration
+
+LONG_WAIT_S = 900.0
+"""Seconds after which a key at its limit is reported, if it has started no job. Most long jobs are shorter."""
 
 
 class FairSource(KeySource, Protocol):
@@ -114,7 +118,9 @@ class FairQueue:
         found.lines.tick()
         self.note_changed(led)
         self._reader.request(found)
-        found.bound_since = min(found.bound_since, self._node_turns.clock.seconds()) if found.bound else inf
+        now = self._node_turns.clock.seconds()
+        found.limited_since = {at: found.limited_since.get(at, now) for at in found.lines.first_jobs_at_limit()}
+        found.bound_since = min(found.bound_since, now) if self.reached_limit(led) else inf
 
     def lasting_limits(self, before: float) -> list[str]:
         """Describe the bounds that have kept keys from their turns since before a time."""
@@ -163,6 +169,13 @@ class FairQueue:
                 f"{name} delivers no jobs: its running and delayed jobs have reached "
                 f"share.partition.max.record.locks ({led.settings.max_record_locks})"
             )
-        if found.bound:
+        if found.bound and found.has_unread:
             return f"the jobs of {name} from offset {lines.next_unread()} on are delivered in order: {found.bound}"
+        now = self._node_turns.clock.seconds()
+        if waits := [(now - since, at) for at, since in found.limited_since.items() if now - since >= LONG_WAIT_S]:
+            seconds, offset = max(waits)
+            return (
+                f"{name} has {format_count(len(waits), 'key')} whose running jobs stay at the limit per key: "
+                f"the job at offset {offset} has been its key's next for {format_duration(seconds)}"
+            )
         return ""

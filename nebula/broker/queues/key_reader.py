@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from hashlib import blake2b
 from itertools import islice
 from math import inf
@@ -53,6 +53,8 @@ class KeyedPartition:
     """The bound at which reading ahead has stopped; empty if there is none."""
     bound_since: float = inf
     """The time since which each tick has found a bound."""
+    limited_since: dict[Offset, float] = field(default_factory=dict)
+    """For the next job of each key that is at its limit, the time since which each tick has found it so."""
 
     @property
     def has_unread(self) -> bool:

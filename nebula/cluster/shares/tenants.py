@@ -413,6 +413,11 @@ class FairPartition:
         ranks = (self._ranks[each].values() for each in sorted(self._ranks) if limit is None or each < limit)
         return islice(chain.from_iterable(ranks), self._turns.window)
 
+    def first_jobs_at_limit(self) -> list[Offset]:
+        """The next job of each tenant that has reached its limit on this node."""
+        limit = self._turns.limit or UNBOUNDED
+        return [line.first for running, lines in self._ranks.items() if running >= limit for line in lines.values()]
+
     def next_line(self) -> Line | None:
         """The line whose first job is to be delivered next; None if no job may be."""
         turns, self.has_unchecked = self._turns, False

@@ -1,16 +1,20 @@
 """Fair queues in backups and mirrors, with their lag, and with topics in strict order."""
 
 import threading
+from functools import partial
 from tempfile import TemporaryDirectory
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.backup.places import BackupDirectory
+from nebula.broker.queues import fair_queue, partition_manager
+from nebula.cluster.shares import positions
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
 from nebula.wire.queue_restrictions import FAIR_KEYS, MAX_RUNNING_PER_KEY
 from tests.backup.test_backup import back_up, restore
 from tests.broker.mirrors.pair import Pair
+from tests.cli.running import nebula
 
 TIER = "full"
 ALSO_TESTS = ("backup", "broker/mirrors")
@@ -109,6 +113,43 @@ class PositionTests(CopyTests):
         self.assertEqual({job.preview for job in client.list_jobs("q", limit=500).jobs}, left)
         self.assertEqual(sorted(work(client, len(left))), sorted(left))
         eventually("the end", lambda: client.group_lag("q")[0].lag == 0)
+
+
+class PagedPositionTests(PositionTests):
+    """The same with the stored form of many positions."""
+
+    def setUp(self):
+        self.patch(positions, "MAX_UNPAGED", 0)
+        self.patch(positions, "MIN_PAGED", 1)
+
+    def test_a_hanging_key_while_a_worker_runs(self):
+        """If this failed, nobody would notice a key that hangs, or could discard its jobs without a stop."""
+        self.patch(fair_queue, "LONG_WAIT_S", 0.5)
+        self.patch(partition_manager, "LASTING_LIMIT_S", 0.5)
+        client, done, stop = (broker := self.enterContext(Broker())).client(), [], threading.Event()
+        client.alter_group_configs("q", {MAX_RUNNING_PER_KEY: 1})
+        publish(client, "jobs", "ab" * 100)
+
+        def handle(job):
+            done.append(job.text())
+            if job.offset == 0:
+                stop.wait(150)
+
+        options = {"group": "q", "concurrency": 2, "stop": stop}
+        (worker := threading.Thread(target=client.run_jobs, args=(handle, "jobs"), kwargs=options)).start()
+        self.addCleanup(worker.join)
+        self.addCleanup(stop.set)
+        for command in ["doctor"], ["explain", "q"]:
+            said = partial(nebula, *command, "-b", broker.bootstrap)
+            eventually(command[0], lambda said=said: "offset 2 has been its key's next" in " ".join(said().out.split()))
+        eventually("the other key's jobs", lambda: len(done) == 101)
+        self.assertEqual(client.discard_jobs("q", key="a"), 99)
+        client.publish("jobs", "b", "later")
+        eventually("a later job", lambda: done[101:] == ["later"])
+        stop.set()
+        worker.join()
+        client.publish("jobs", "a", "last")
+        self.assertEqual(work(client, 1), ["last"])
 
 
 class PriorityTests(SynchronousTestCase):

@@ -4,7 +4,7 @@ import json
 
 from nebula.broker.coordinators import share_states
 from nebula.broker.coordinators.share_states import ShareStateShard
-from nebula.broker.queues import key_reader, partition_manager
+from nebula.broker.queues import fair_queue, key_reader, partition_manager
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.shares import RecordState, tenants
 from nebula.cluster.shares.records import ShareKey
@@ -305,6 +305,20 @@ class LimitTests(FairQueueCase):
         self.assertNoResult(other)
         self.take(0, (0, 0, ACCEPT), max_wait_ms=0)
         self.assertEqual(self.keys(self.successResultOf(other)), "a")
+
+    def test_a_long_wait_is_reported(self):
+        """If this failed, a key whose jobs hang would go unnoticed, or one that makes progress would be reported."""
+        self.patch(fair_queue, "LONG_WAIT_S", 2.0)
+        self.patch(partition_manager, "LASTING_LIMIT_S", 0.5)
+        self.config(MAX_RUNNING_PER_KEY, "1")
+        self.send("aaab")
+        self.assertEqual(self.take(9, max_wait_ms=5000), "ab")
+        self.wait(3.5)
+        self.assertRegex(self.explanation(), "^t-0 has 1 key .* the job at offset 1 has been its key's next for 3")
+        self.assertEqual(self.node.shares.lasting_limits(), [("g", self.explanation())])
+        self.assertEqual(self.take(9, (0, 0, ACCEPT), max_wait_ms=5000), "a")
+        self.wait(1)
+        self.assertEqual((self.explanation(), self.node.shares.lasting_limits()), ("", []))
 
     def test_a_lost_member_frees_its_keys(self):
         """If this failed, a crashed worker's jobs would count against their key for good."""
