@@ -54,8 +54,8 @@ from peers.sync_control import SyncControl
 from peers.systems import MissingProgram
 from peers.traffic.clusters import SYSTEMS, TOPIC, count_produces, start_cluster
 from peers.traffic.disk_limit import disk_bytes_per_s
-from peers.traffic.disturbances import AWAY, disturbing
-from peers.traffic.generators import CLIENTS, Measurement, Plan, Result, command_of, generate
+from peers.traffic.disturbances import AWAY, describe_recovery, disturbing
+from peers.traffic.generators import CLIENTS, STEP_S, Measurement, Plan, Result, command_of, generate
 from peers.traffic.shapes import COPIES, Load, parse_loads
 from peers.traffic.streams import copying, streams_classpath
 from peers.traffic.turns import WRAPPER, report_turns
@@ -140,6 +140,8 @@ def measure(system: str, load: Load, options: argparse.Namespace, build: Path) -
                 cluster.check()
         if options.turns:
             print(f"\n{load.name}:", "\n".join(report_turns(folder, *measurement.period)))
+        if load.meanwhile == "stall":
+            print(system, describe_recovery(measurement.timeline_ms, STEP_S), file=sys.stderr)
         control_ms = control.p99_ms(*(at + time.time() - time.monotonic() for at in measurement.period))
         result = measurement.result._replace(control_p99_ms=control_ms or 0)
         if counts and (requests := counts[2] - counts[0]):

@@ -1,10 +1,13 @@
 """Ordinary work that Nebula's nodes are given during a measurement."""
 
+import os
+import signal
 import subprocess
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from itertools import count
+from statistics import median
 from threading import Event
 from urllib.request import urlopen
 
@@ -14,6 +17,7 @@ from peers.systems import NebulaServers
 AWAY = "n3"
 """The node that misses the first records of `catch-up`, and that `failover` kills."""
 SCRAPE_INTERVAL_S, CONSOLE_INTERVAL_S = 5, 1
+STALL_S = 0.6
 
 Disturbance = Callable[[NebulaServers, Event], None]
 """Called on a thread after a third of the measurement. The event is set at its end."""
@@ -42,6 +46,24 @@ def fail_over(servers: NebulaServers, _is_over: Event) -> None:
     servers.kill_node(AWAY)
 
 
+def stall(servers: NebulaServers, is_over: Event) -> None:
+    """Pause the first node, as a disk does whose sync takes that long."""
+    os.kill(servers.pids[0], signal.SIGSTOP)
+    is_over.wait(STALL_S)
+    os.kill(servers.pids[0], signal.SIGCONT)
+
+
+def describe_recovery(timeline_ms: list[float], step_s: float) -> str:
+    """Compare the highest latencies of the steps before a stall with those after it."""
+    end = timeline_ms.index(max(timeline_ms))
+    before_ms = median(timeline_ms[: len(timeline_ms) // 3])
+    steps = next((count for count, each in enumerate(timeline_ms[end:]) if 0 < each <= 2 * before_ms), None)
+    if steps is None:
+        return f"stall: {before_ms:.1f} ms before it, and never again below twice that"
+    after_ms = median(timeline_ms[end + steps :])
+    return f"stall: {before_ms:.1f} ms before it, below twice that after {steps * step_s:.1f} s, then {after_ms:.1f} ms"
+
+
 def monitor(servers: NebulaServers, is_over: Event) -> None:
     """Scrape the metrics of all nodes, and reload the console's overview on one."""
     urls = [servers.nodes._http_url(name) for name in servers.nodes.names]
@@ -60,6 +82,7 @@ DISTURBANCES: dict[str, Disturbance] = {
     "catch-up": catch_up,
     "failover": fail_over,
     "monitored": monitor,
+    "stall": stall,
 }
 
 

@@ -67,6 +67,7 @@ SHAPES = {
         Load("segments-1g", 100, 60_000, configs={"segment.bytes": str(1 << 30)}),
         Load("open-messaging", 100, 30_000, plan={"commit_each": True, "batch_bytes": 131072}, client="java"),
         *(Load(name, meanwhile=name) for name in ("new-topic", "backup", "catch-up", "monitored")),
+        Load("stall", 100, 47_000, meanwhile="stall"),
         Load("monitored-1000", 1000, meanwhile="monitored"),
         Load("first-writes", 1500, plan={"warm_up_s": 0}),
         Load("failover", 1500, meanwhile="failover"),
