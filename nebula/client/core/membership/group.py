@@ -542,6 +542,11 @@ class GroupConsumer(Consumer):
         positions = [each for each in list(self.positions.values()) if each.unconfirmed]
         return list(dict.fromkeys(output for each in positions for output in each.unconfirmed_outputs()))
 
+    def confirm_outputs(self) -> bool:
+        """Apply `ReadPosition.confirm` to all partitions, in the program's thread. False: a failure is unread."""
+        results = [each.confirm() for each in list(self.positions.values()) if each.unconfirmed]
+        return all(results)
+
     async def repeat_records(self, failures: Set[Output]) -> None:
         """Read each partition again from its first record that has one of these outputs."""
         for tp, position in self.positions.items():
@@ -607,20 +612,24 @@ class GroupConsumer(Consumer):
         :param may_run: whether another thread has read them, and may still be working on them.
         """
         last = [each for each in self.positions.values() if each.has_unprocessed and not each.again]
-        if not last or not self._auto_commit or self.closed is not None:
-            return
-        # A loop that has let go of its consumer may have ended with an exception, which the program has caught since.
-        if self.commit_on_close and not self.dropped and not may_run:
+        if last and self._auto_commit and self.closed is None and self._commits_last(may_run):
             self.hold_outputs()
             for each in last:
                 each.done = each.handed
-        elif self.commit_on_close is not False:
+
+    def _commits_last(self, may_run: bool) -> bool:
+        """Whether a normal close commits the last record or batch. If not, this warns."""
+        # A loop that has let go of its consumer may have ended with an exception, which the program has caught since.
+        if self.commit_on_close and not self.dropped and not may_run:
+            return True
+        if self.commit_on_close is not False:
             self._cluster.environment.warn(
                 f"{self._name} will receive the last record or batch again, because it was not committed before "
                 "closing. If it is "
                 "finished, call commit() first, or use `with client.consume(…, commit_on_close=True)`. "
                 "False hides this warning"
             )
+        return False
 
     async def leave(self, timeout: float) -> None:
         """Commit the processed records (with auto_commit), leave the group, and close.
