@@ -2,6 +2,7 @@
 
 import ast
 from functools import cache
+from pathlib import Path
 
 from tests.support import ROOT
 
@@ -21,18 +22,29 @@ def _named(node: ast.AST) -> set[str]:
     return imports - {"nebula"}  # it has the version, and offers the client
 
 
+def _package(module: str) -> Path:
+    return MODULES[module].parent
+
+
 @cache
-def imported(module: str) -> tuple[set[str], set[str]]:
-    """Return all imports of a module, including those for the type checker, and those that run when it is loaded."""
+def imported(module: str) -> set[str]:
+    """The imports of a module, except those from its own package that only the type checker follows."""
     tree = ast.parse(MODULES[module].read_text())
-    return set().union(*map(_named, ast.walk(tree))) - {module}, set().union(*map(_named, tree.body))
+    blocks = [each for each in tree.body if isinstance(each, ast.If) and ast.unparse(each.test) == "TYPE_CHECKING"]
+    for_types = {node for block in blocks for node in block.body}
+    return {
+        name
+        for node in ast.walk(tree)
+        for name in _named(node)
+        if name != module and not (node in for_types and _package(name) == _package(module))
+    }
 
 
 @cache
 def _reached(module: str) -> frozenset[str]:
     reached, left = set(), [module]
     while left:
-        new = imported(left.pop())[0] - reached
+        new = imported(left.pop()) - reached
         reached |= new
         left += new
     return frozenset(reached)

@@ -27,12 +27,6 @@ EVERYTHING = ("nebula", "tests", "twisted", "examples", "benchmarks", "generator
 OFFERED_TWICE = {"Client", "Records", "View", "Entry"}
 """The clients for asyncio and for Twisted, what `consume` and `view` return, and a released name:
 programs import them by these names."""
-CIRCLES = {
-    "raft": ("node", "leader", "follower", "election"),
-    "broker.replicas": ("replica", "drain"),
-}
-"""Modules that import each other, if only for types: a Raft node and its roles, a replica and its drain.
-This list may only shrink."""
 Definition = ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef
 ABSENT_TOOLS = ROOT / "tests" / "support" / "tools.py"
 """The only module that may skip a test."""
@@ -107,11 +101,8 @@ class TidyTests(SynchronousTestCase):
         self.assertEqual([f"{module}: {line_count(module)}" for module in MODULES if line_count(module) > LARGEST], [])
 
     def test_circles(self) -> None:
-        """If this failed, modules would need each other, so that none of them could be read first;
-        or CIRCLES could be shorter."""
-        self.assertEqual(
-            circles(), {frozenset(f"nebula.{package}.{name}" for name in names) for package, names in CIRCLES.items()}
-        )
+        """If this failed, modules would need each other, so that none of them could be loaded first."""
+        self.assertEqual(circles(), set())
 
     def test_functions(self) -> None:
         """If this failed, a function would do more than one thing."""
