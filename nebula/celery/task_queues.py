@@ -9,7 +9,9 @@ from weakref import WeakKeyDictionary
 from nebula.celery.options import Rank
 from nebula.client import Consume
 from nebula.client.core.jobs.job import FINISHED, FetchedJob, JobOutcome
-from nebula.client.core.jobs.queue.scheduler import FIRST_FETCH_S, PROBE_S, JobSession, JobSlots, ScheduledFetcher
+from nebula.client.core.jobs.queue.fetcher import JobFetcher
+from nebula.client.core.jobs.queue.scheduler import FIRST_FETCH_S, PROBE_S, JobSlots
+from nebula.client.core.jobs.queue.session import JobSession
 from nebula.client.core.jobs.queue.source import QueueSource
 from nebula.client.core.jobs.source import JobSource, SourceOptions
 from nebula.client.host import ClientHost
@@ -35,14 +37,14 @@ class PrefetchSlots(JobSlots):
         super().__init__(capacity)
         self.wake = wake
         self._max_wait_s = max_wait_s
-        self.ranks = WeakKeyDictionary[ScheduledFetcher, Rank]()
+        self.ranks = WeakKeyDictionary[JobFetcher, Rank]()
         self.is_stalled = False
         """Whether Celery has left tasks untaken. No more are fetched until it asks again."""
 
-    def free(self, fetchers: Sequence[ScheduledFetcher]) -> int:
-        return 0 if self.is_stalled else self.capacity() - sum(each.receiver.ready for each in fetchers)
+    def free(self, fetchers: Sequence[JobFetcher]) -> int:
+        return 0 if self.is_stalled else self.capacity() - sum(each.source.ready for each in fetchers)
 
-    def start_fetches(self, fetchers: Sequence[ScheduledFetcher], now: float, last_tries: int) -> None:
+    def start_fetches(self, fetchers: Sequence[JobFetcher], now: float, last_tries: int) -> None:
         """Divide the free slots among the sessions. A session's `had_jobs` is None if its queue may have tasks."""
         wanted = self.free(fetchers)
         sessions = [each for fetcher in fetchers for each in fetcher.readable]
@@ -63,7 +65,7 @@ class PrefetchSlots(JobSlots):
                     jobs = math.ceil(free / sum(not each.fetching for each in with_jobs))
                     self._fetch(session, jobs, 0.0 if session.epoch else FIRST_FETCH_S, last_tries)
                     free -= session.requested
-            if with_jobs or any(each.receiver.is_starting and not each.receiver.is_stopping for each in group):
+            if with_jobs or any(each.source.is_starting and not each.source.is_stopping for each in group):
                 wanted = 0  # higher ranks wait until this one is known to be empty
 
     def _fetch(self, session: JobSession, jobs: int, wait_s: float, last_tries: int) -> None:

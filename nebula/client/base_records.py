@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Self
 
 from nebula.client.checked_calls import as_converted, call, checked_call
 from nebula.client.core.consuming.consumer import DEFAULT_MAX_RECORDS, Consumer, one_by_one
-from nebula.client.core.jobs.queue.member import ShareGroupConsumer
+from nebula.client.core.jobs.queue.loop import QueueLoop
 from nebula.client.core.membership.group import GroupConsumer
 from nebula.client.core.producing.outputs import CollectedOutputs, collect_for_loop, error_of, unread_failures
 from nebula.client.core.records.building import Message
@@ -97,7 +97,7 @@ class BaseRecords:
                 await self._let_tasks_begin()
                 consumer.hold_outputs()
                 # A queue's member fetches only when it has finished all of its records.
-                await self._confirm_outputs(consumer, waits=isinstance(consumer, ShareGroupConsumer))
+                await self._confirm_outputs(consumer, waits=isinstance(consumer, QueueLoop))
                 await run_hooks(self._host, consumer)  # even if none is due now, the loop may have left records for one
             records = await self._host.run(
                 lambda _deadline: consumer.records(max_records, timeout, mark), MAX_TIMEOUT_S, consumer.give_back
@@ -126,18 +126,15 @@ class BaseRecords:
         :raises ClientError: an output has failed, and the program has not read that.
         """
         waits, consumer.is_interrupted = waits or consumer.is_interrupted, False
-        positions = [each for each in list(consumer.positions.values()) if each.unconfirmed]
-        if not positions or (not waits and all(each.confirm() for each in positions)):
+        if (not waits and consumer.confirm_outputs()) or not (outputs := consumer.unconfirmed_outputs()):
             return
-        outputs = consumer.unconfirmed_outputs()
         await self._host.wait_for_outputs(outputs)
         unread = unread_failures(outputs)
         if repeated := {each for each in outputs if each.error is not None} if is_new_loop else set(unread):
             await self._host.run(lambda _deadline: consumer.repeat_records(repeated), None)
         for each in unread:
             each.mark_read()
-        for position in positions:
-            position.confirm()
+        consumer.confirm_outputs()
         if unread:
             raise error_of(unread)
 
@@ -173,8 +170,12 @@ class BaseRecords:
             raise
         if not found and consumer.outage.error is not None and not consumer.at_end:
             raise consumer.outage.error  # it is unknown whether more records exist
-        has_hooks = isinstance(consumer, GroupConsumer) and consumer.hooks is not None
-        records = one_by_one(consumer, takewhile(lambda _: not consumer.is_hook_due, found) if has_hooks else found)
+        if isinstance(consumer, QueueLoop):
+            records = consumer.one_by_one() if found else iter(())
+        elif isinstance(consumer, GroupConsumer) and consumer.hooks is not None:
+            records = one_by_one(consumer, takewhile(lambda _: not consumer.is_hook_due, found))
+        else:
+            records = one_by_one(consumer, found)
         self._records = records if self._tracer is None else self._tracer.processed(records)
         return bool(found)
 
@@ -264,7 +265,7 @@ class BaseRecords:
         """
         queue = await self._share_consumer_for(record)
         with self._settling("release", record):
-            await self._host.run(lambda _deadline: queue.release(record, delay), None)
+            await self._host.run(lambda deadline: queue.release(record, delay, deadline), None)
 
     @call
     async def reject(self, record: Message) -> None:
@@ -274,13 +275,13 @@ class BaseRecords:
         """
         queue = await self._share_consumer_for(record)
         with self._settling("reject", record):
-            await self._host.run(lambda _deadline: queue.reject(record), None)
+            await self._host.run(lambda deadline: queue.reject(record, deadline), None)
 
-    async def _share_consumer_for(self, record: Message) -> ShareGroupConsumer:
+    async def _share_consumer_for(self, record: Message) -> QueueLoop:
         consumer = await self._opened()
         if not isinstance(record, Message):
             raise invalid_argument("record", record, "a record that this consumer returned")
-        if not isinstance(consumer, ShareGroupConsumer):
+        if not isinstance(consumer, QueueLoop):
             raise InvalidArgument(
                 "only a share group consumer can release or reject records: consume(topic, group=…, protocol='share')"
             )

@@ -14,7 +14,7 @@ from nebula.celery import bindings, messages, namespace, options, revocation, to
 from nebula.client import Message
 from nebula.client.core.jobs.backlog import Backlog
 from nebula.client.core.jobs.job import FetchedJob, JobOutcome, JobState
-from nebula.client.core.jobs.queue.fetcher import JobConsumer
+from nebula.client.core.jobs.queue.member import ShareGroupConsumer
 from nebula.client.core.jobs.queue.source import QueueSource
 from nebula.errors.client import InvalidGroup, OffsetOutOfRange
 from nebula.records.schedules import schedule_topic
@@ -42,7 +42,7 @@ class MemoryFeed(QueueSource):
     """A member of a share group. It acquires all records at once, and gets none again."""
 
     def __init__(self):
-        self.backlog, self.consumer, self.fetcher = Backlog(Lock()), object.__new__(JobConsumer), self
+        self.backlog, self.consumer, self.fetcher = Backlog(Lock()), object.__new__(ShareGroupConsumer), self
         self.error, self.has_locks, self.is_stopped, self.has_left = None, True, False, False
         self.on_delivery = lambda _items: None
         self.take = self.backlog.take

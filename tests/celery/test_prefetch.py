@@ -6,8 +6,8 @@ from types import SimpleNamespace
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.celery.task_queues import FIRST_FETCH_S, PrefetchSlots
-from nebula.client.core.jobs.queue.scheduler import PROBE_S, JobSession
-from nebula.client.core.jobs.queue.session import WITH_OTHERS
+from nebula.client.core.jobs.queue.scheduler import PROBE_S
+from nebula.client.core.jobs.queue.session import WITH_OTHERS, JobSession
 
 TIER = "quick"
 
@@ -17,7 +17,7 @@ class QueueFetcher:
 
     def __init__(self, rank=0, ready=0, is_starting=False, stopping=False, is_idle=True, **session):
         self.rank, self.is_idle, self.jobs, self.wait_s = rank, is_idle, None, None
-        self.receiver = SimpleNamespace(ready=ready, is_starting=is_starting, is_stopping=stopping)
+        self.source = SimpleNamespace(ready=ready, is_starting=is_starting, is_stopping=stopping)
         self.session = JobSession(self, 1)
         self.readable = [] if is_starting else [self.session]
         for name, value in {"had_jobs": True, "epoch": 1, **session}.items():

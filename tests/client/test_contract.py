@@ -18,7 +18,7 @@ from twisted.trial.unittest import TestCase
 
 from nebula.client import NebulaClient, aio, deferred
 from nebula.client.core import client as core
-from nebula.client.core.jobs.queue import member as share_group
+from nebula.client.core.jobs.queue import loop as share_group
 from nebula.client.core.membership import group
 from nebula.errors import (
     BufferFull,

@@ -4,16 +4,8 @@ from math import inf
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.client.core.jobs.queue.scheduler import (
-    DRAIN_S,
-    PATIENCE_S,
-    PROBE_S,
-    TURN_S,
-    JobScheduler,
-    JobSession,
-    JobSlots,
-)
-from nebula.client.core.jobs.queue.session import ALONE, SKIPS_LAST_TRIES, WITH_OTHERS
+from nebula.client.core.jobs.queue.scheduler import DRAIN_S, PROBE_S, TURN_S, JobScheduler, JobSlots
+from nebula.client.core.jobs.queue.session import ALONE, PATIENCE_S, SKIPS_LAST_TRIES, WITH_OTHERS, JobSession
 from tests.client.world import World
 
 TIER = "quick"

@@ -5,10 +5,11 @@ from contextlib import nullcontext
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.connections import apis
-from nebula.client.core.jobs.queue.session import ACCEPT, REJECT, RELEASE, SharePosition
+from nebula.client.core.jobs.queue.acknowledgements import JobPosition
+from nebula.client.core.jobs.queue.session import ACCEPT, REJECT, RELEASE
 from nebula.client.core.records.building import counted_deliveries
 from nebula.errors import ClientClosed, CommitFailed, InvalidArgument, NotAuthorised
-from nebula.model import TopicPartition
+from nebula.model import InvalidBatch, TopicPartition
 from nebula.records.record import build_batch
 from nebula.wire import errors
 from tests.client.scripted import DISCONNECT, ScriptedCase
@@ -18,15 +19,14 @@ from tests.client.sharing_leaders import SETTINGS, SharingLeaders
 TIER = "quick"
 
 
-class SharePositionTests(SynchronousTestCase):
-    """The member has acquired the offsets 1, 2, 4 and 5 of one batch."""
+class AcquiredRecordTests(SynchronousTestCase):
+    """The member has acquired the offsets 1, 2, 4 and 5."""
 
-    def setUp(self):
-        self.position = SharePosition(TopicPartition("stars", 0), (b"id", 0), nullcontext())
-        self.position.give(
+    def read(self, batches):
+        return JobPosition(TopicPartition("stars", 0), (b"id", 0), nullcontext()).read_acquired(
             {
                 "acquired_records": [{"first_offset": n, "last_offset": n + 1, "delivery_count": 1} for n in (1, 4)],
-                "records": memoryview(build_batch([(None, b"", (), 0)] * 7)),
+                "records": memoryview(batches),
                 "earlier_end": 2,
                 "uncounted": [{"offset": 5, "deliveries": 2}],
             }
@@ -36,32 +36,14 @@ class SharePositionTests(SynchronousTestCase):
         """If this failed, a job that may have run would look new, or an interruption would use an attempt."""
         observed = [
             (record.offset, record.deliveries, counted_deliveries(record), record.redelivered)
-            for record in self.position.take(9, True)
+            for record in self.read(build_batch([(None, b"", (), 0)] * 7))
         ]
         self.assertEqual(observed, [(1, 1, 1, True), (2, 1, 1, False), (4, 1, 1, False), (5, 3, 1, True)])
 
-    def test_processed_ranges(self):
-        """If this failed, a record would be accepted twice, or before the program has finished it."""
-        self.assertEqual((self.position.has_unacknowledged, self.position.processed()), (False, []))
-        self.position.take(9, True)
-        for done, ranges in ((1, []), (2, [(1, 2)]), (3, [(2, 3)]), (4, []), (6, [(4, 6)])):
-            self.position.done = done
-            self.assertEqual((self.position.has_unacknowledged, self.position.processed()), (True, ranges))
-        self.assertFalse(self.position.has_unacknowledged)
-
-    def test_individual_acknowledgement(self):
-        """If this failed, a released record would also be accepted, or one of another member could be rejected."""
-        self.position.take(3, True)
-        self.assertEqual(
-            [offset for offset in (0, 1, 1, 3, 4, 5) if self.position.put_aside(offset, offset + 1)], [1, 4]
-        )
-        self.assertEqual(self.position.out, [(2, 3), (5, 6)])
-
-    def test_withdrawal_keeps_the_current_record(self):
-        """If this failed, a record that waits for its retry would go to a second member too."""
-        self.position.given = self.position.take(9, False)[0]
-        self.assertEqual(self.position.withdraw(), [(2, 3), (4, 6)])
-        self.assertEqual((self.position.out, self.position.limit), ([(1, 2)], 2))
+    def test_corrupt_second_batch(self):
+        """If this failed, the jobs of that batch would be accepted without running, as if they were compacted."""
+        batch = bytes(build_batch([(None, b"job", (), 0)] * 3))
+        self.assertRaises(InvalidBatch, self.read, batch + batch[:-2] + b"!!")
 
 
 class AcknowledgementTests(QueueCase):
@@ -107,18 +89,58 @@ class AcknowledgementTests(QueueCase):
         for call, *_expected in self.calls()[:3]:
             for responses in ([], [DISCONNECT], [{"error_code": errors.SHARE_SESSION_NOT_FOUND}]):
                 self.begin()
-                self.leaders.refusals = [errors.INVALID_RECORD_STATE]
+                link, self.leaders.refusals = self.leaders.link, [errors.INVALID_RECORD_STATE]
                 self.respond(apis.SHARE_ACKNOWLEDGE, *responses)
                 self.fails(CommitFailed, call())
-                self.assertEqual(self.leaders.link.open, not responses)
+                self.assertEqual(link.open, not responses)
 
-    def test_new_leader_has_no_lock(self):
+    def elect_another_leader(self, **fields):
+        self.begin(nodes=2)
+        self.leaders.fields |= fields
+        self.world.elect(1)
+        self.result(self.client.topics())
+
+    def test_new_leader_applies_the_call(self):
+        """If this failed, a change of leader would repeat a loop's job, or undo its release or rejection."""
+        for call, kind, fields in self.calls()[:3]:
+            self.elect_another_leader(reclaims=True)
+            self.world.run(1.0)
+            self.assertEqual(self.leaders.reclaimed[-1], [0])
+            self.result(call())
+            self.assertEqual(self.acknowledged(), [(0, kind, fields)])
+
+    def test_call_while_the_lock_is_in_doubt(self):
+        """If this failed, a call would fail, or report success, before a leader has said who has the job."""
+        for call, kind, _fields in self.calls()[:3]:
+            self.begin()
+            self.leaders.fields["reclaims"] = True
+            self.leaders.link.end()
+            self.world.run(0.01)
+            self.result(call())
+            self.assertEqual([each[:2] for each in self.acknowledged(0)], [(0, kind)])
+
+    def test_new_leader_of_kafka_has_no_lock(self):
         """If this failed, a call that has sent nothing would report success."""
         for call, *_expected in self.calls()[:3]:
-            self.begin(nodes=2)
-            self.world.elect(1)
-            self.result(self.client.topics())
+            self.elect_another_leader(accepts_late=False)
+            self.world.run(1.0)
             self.fails(CommitFailed, call())
+            self.assertEqual(self.acknowledged(), [])
+
+    def test_job_that_another_member_has(self):
+        """If this failed, a program would not learn that its job runs twice, or it would be accepted unfinished."""
+        for call, *_expected in self.calls()[:3]:
+            self.elect_another_leader(reclaims=True)
+            self.leaders.elsewhere = {0}
+            self.world.run(1.0)
+            self.assertTrue(self.job.lock_lost)
+            self.fails(CommitFailed, call())
+            self.assertEqual(self.acknowledged(), [])
+
+    def test_unconfirmed_commit_ends_at_its_timeout(self):
+        """If this failed, a commit would report success in an outage, or never return."""
+        self.always(apis.SHARE_ACKNOWLEDGE, DISCONNECT)
+        self.fails(CommitFailed, self.records.commit(timeout=2))
 
     def test_invalid_calls_and_close_accept_nothing(self):
         """If this failed, an unfinished job would be lost."""
@@ -183,15 +205,17 @@ class SeveralLeaderTests(ScriptedCase):
 
     def test_commit_fails_if_the_first_leader_refuses(self):
         """If this failed, the second leader's confirmation would hide the refusal, or would not be requested."""
-        rows = [{"error_code": code, "current_leader": {}} for code in (errors.NONE, errors.INVALID_RECORD_STATE)]
-        self.respond(apis.SHARE_ACKNOWLEDGE, {"responses": [{"partitions": rows}]})
+        rows = [{"partition_index": 0, "error_code": errors.INVALID_RECORD_STATE, "current_leader": {}}]
+        topic = {"topic_id": self.leaders.topic_id("stars"), "partitions": rows}
+        self.respond(apis.SHARE_ACKNOWLEDGE, {"responses": [topic]})
         self.fails(CommitFailed, self.records.commit())
         self.assertEqual(self.accepted(), [0, 1])
 
     def test_commit_fails_if_one_partition_has_no_leader(self):
         """If this failed, a commit would report success for a job that it has not acknowledged."""
-        self.core.cluster.metadata.lost(TopicPartition("stars", 1))
-        self.fails(CommitFailed, self.records.commit())
+        self.world.logs["stars", 1].leader = -1
+        self.leaders.links[self.core.group_members()[0].membership.member, 2].end()
+        self.fails(CommitFailed, self.records.commit(timeout=2))
         self.assertEqual(self.accepted(), [1, 0])
 
     def test_lost_session_spares_the_other_leader(self):

@@ -1,15 +1,15 @@
 """Members of share groups (KIP-932), against the server's own state of acquired records."""
 
 from collections.abc import Iterator
+from itertools import islice
 from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.client import Consume
-from nebula.client.core.consuming.consumer import one_by_one
 from nebula.client.core.jobs.dead_letters import LetterRoute
 from nebula.client.core.jobs.policy import RetryRules
-from nebula.client.core.jobs.queue.member import ShareGroupConsumer
+from nebula.client.core.jobs.queue.loop import QueueLoop
 from nebula.client.core.records.building import Message
 from nebula.client.workers.letters import end_failed_block
 from nebula.errors.client import CommitFailed, InvalidArgument, NotLeader, UnsupportedByBroker
@@ -40,19 +40,19 @@ class ShareGroupTests(SynchronousTestCase):
             for n in range(10):
                 log.append(build_batch([(None, str(n).encode(), (), 0)]))
         self.server = SharingLeaders(self.world)
-        self.loops: dict[ShareGroupConsumer, Iterator[Message]] = {}
+        self.loops: dict[QueueLoop, Iterator[Message]] = {}
         """What each program has still to go through."""
         self.addCleanup(lambda: self.assertEqual(self.world.bugs, []))
 
-    def member(self, **options: Any) -> ShareGroupConsumer:
+    def member(self, **options: Any) -> QueueLoop:
         core = self.world.core
         consumer = self.world.call(
             core.consumer(["stars"], core.deadline(None), Consume(group="g", protocol="share", **options))
         )
-        assert isinstance(consumer, ShareGroupConsumer)
+        assert isinstance(consumer, QueueLoop)
         return consumer
 
-    def work(self, member: ShareGroupConsumer, seconds: float = 0.01, most: int = 1000) -> list[tuple[int, int]]:
+    def work(self, member: QueueLoop, seconds: float = 0.01, most: int = 1000) -> list[tuple[int, int]]:
         """Work so long on each record, until none comes any more. Returns (partition, offset) of each."""
         done: list[tuple[int, int]] = []
         while len(done) < most:
@@ -61,7 +61,7 @@ class ShareGroupTests(SynchronousTestCase):
                 records = self.world.call(member.records(1000, 1.0, mark=False))
                 if not records:
                     break
-                self.loops[member] = one_by_one(member, records)
+                self.loops[member] = member.one_by_one() if isinstance(member, QueueLoop) else iter(records)
             else:
                 self.world.run(seconds)
                 done.append((record.partition, record.offset))
@@ -113,7 +113,7 @@ class ShareGroupTests(SynchronousTestCase):
             self.assertEqual(len(self.work(patient)), 30)
             self.assertEqual(sum("before the cluster has reported" in warning for warning in warnings[before:]), 1)
 
-    def leaving_member(self) -> ShareGroupConsumer:
+    def leaving_member(self) -> QueueLoop:
         """A member whose loop has ended, and which has just asked to leave the group."""
         member, loop = self.member(), self.world.loop
         self.assertEqual(len(self.work(member)), 30)
@@ -169,7 +169,7 @@ class ShareGroupTests(SynchronousTestCase):
         member = self.member()
         self.work(member)
         skipped = 2**31 - 1 - max(self.server.epochs.values())
-        for session in member._fetcher._sessions.values():
+        for session in member.fetcher.sessions:
             session.epoch += skipped
         self.server.epochs = {key: epoch + skipped for key, epoch in self.server.epochs.items()}
         links = dict(self.server.links)
@@ -188,9 +188,9 @@ class ShareGroupTests(SynchronousTestCase):
     def test_a_blocked_thread(self) -> None:
         """If this failed, a request that a blocking job has delayed would time out, and so end the member's locks."""
         member = self.member()
-        member._shares.may_block = True
+        member.fetcher.may_block = True
         self.work(member)
-        connections = [session.connection for session in member._shares._sessions.values()]
+        connections = [session.connection for session in member.fetcher.sessions]
         self.assertTrue(all(connection.in_flight for connection in connections))
         for link in self.world.links:  # the responses are read only after the client's timers have run
             self.patch(link, "receiver", LateReceiver(self.world, link.receiver))
@@ -316,25 +316,6 @@ class ShareGroupTests(SynchronousTestCase):
         self.assertEqual(self.world.call(member.records(4, 10.0)), [])
         self.assertIsNone(member.outage.error)
 
-    def test_a_fetch_behind_a_failing_request(self) -> None:
-        """If this failed, the fetch would begin a session without partitions,
-        and the member would never read that leader's jobs again."""
-        member = self.member()
-        self.assertEqual(len(self.work(member)), 30)
-        sessions = list(member._shares._sessions.values())
-        member._shares.max_records = 0
-        self.world.run(2.0)
-        for session in sessions:
-            session.running = self.world.loop.promise()  # an acknowledgement is in flight
-        self.assertEqual(self.work(member), [])
-        for session in sessions:
-            session.reset()  # it fails
-            failed, session.running = session.running, None
-            failed.resolve(None)
-        self.world.run(2.0)
-        self.world.logs["stars", 0].append(build_batch([(None, b"late", (), 0)]))
-        self.assertEqual(self.work(member), [(0, 10)])
-
     def test_partitions_that_others_read_now(self) -> None:
         """If this failed, records that a member had when a partition was taken from it would lie still until its time
         is over, or come twice."""
@@ -357,8 +338,8 @@ class ShareGroupTests(SynchronousTestCase):
     def test_dead_letters(self) -> None:
         """If this failed, dead letters would not work with queues, as they do with other groups."""
         member, rules, tries = self.member(), RetryRules(tries=3, pause=0.1), []
-        (record, *_rest) = records = self.world.call(member.records(1, 10.0, mark=False))
-        for record in one_by_one(member, records):
+        self.world.call(member.records(1, 10.0, mark=False))
+        for record in islice(member.one_by_one(), 3):
             tries.append(end_failed_block(self.world.core, rules, LetterRoute(None), record, OSError("away")))
         self.assertEqual([type(error) for error in tries], [float, float, dict])
 
@@ -384,15 +365,15 @@ class ShareGroupTests(SynchronousTestCase):
         """If this failed, a job would come back too early or not at all, would hold up the others,
         or would not say how often it came."""
         member, seen = self.member(), []
-        while records := self.world.call(member.records(1000, 70.0, mark=False), 80.0):
-            for record in one_by_one(member, records):
+        while self.world.call(member.records(1000, 70.0, mark=False), 80.0):
+            for record in member.one_by_one():
                 seen.append((record.partition, record.offset, record.deliveries, self.world.loop.now))
                 if seen[-1][:3] == (0, 3, 1):
-                    self.world.call(member.release(record, 60))
+                    self.world.call(member.release(record, 60, self.world.core.deadline(None)))
                     with self.assertRaisesRegex(CommitFailed, "it was acknowledged"):
-                        self.world.call(member.release(record, 60))
+                        self.world.call(member.release(record, 60, self.world.core.deadline(None)))
                 elif seen[-1][:2] == (1, 3):
-                    self.world.call(member.reject(record))
+                    self.world.call(member.reject(record, self.world.core.deadline(None)))
         (first, again) = [row for row in seen if row[:2] == (0, 3)]
         self.assertEqual((len(seen), seen[-1], again[2], self.left), (31, again, 2, 0))
         self.assertTrue(60 <= again[3] - first[3] < 61)
@@ -403,13 +384,13 @@ class ShareGroupTests(SynchronousTestCase):
         member = self.member()
         (record, *_rest) = self.world.call(member.records(1, 10.0))
         with self.assertRaisesRegex(InvalidArgument, "from 0 to 86400"):
-            self.world.call(member.release(record, 1e6))
+            self.world.call(member.release(record, 1e6, self.world.core.deadline(None)))
         self.world.call(member.leave(5.0))
         self.server.delay_max_ms, member = 0, self.member()
         (record, *_rest) = self.world.call(member.records(1, 10.0))
         with self.assertRaisesRegex(UnsupportedByBroker, "do not support delays"):
-            self.world.call(member.release(record, 1))
-        self.world.call(member.release(record, 0))
+            self.world.call(member.release(record, 1, self.world.core.deadline(None)))
+        self.world.call(member.release(record, 0, self.world.core.deadline(None)))
 
     def test_records_that_the_program_did_not_get(self) -> None:
         """If this failed, jobs would count as done that came just as the program stopped waiting,

@@ -4,13 +4,13 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.connections import apis
 from nebula.client.core.connections.cluster import Metadata
-from nebula.client.core.jobs.queue.session import ACCEPT, OVERDUE_S
-from nebula.errors import ClientClosed, CommitFailed
+from nebula.client.core.jobs.queue.session import ACCEPT, RELEASE
+from nebula.errors import ClientClosed
 from nebula.model import TopicPartition
 from nebula.wire import errors
 from tests.client.assigning_coordinator import AssigningCoordinator
 from tests.client.coordinator import Coordinator
-from tests.client.scripted import DISCONNECT, ScriptedCase, one_partition
+from tests.client.scripted import ScriptedCase, one_partition
 from tests.client.scripted_queue import ManualHandler, QueueCase
 
 TIER = "quick"
@@ -112,21 +112,29 @@ class ShareGroupTests(QueueCase):
         self.assertEqual(self.acknowledged(0), [(0, ACCEPT, {})])
 
     def test_removed_member(self):
-        """If this failed, a commit would report success for lost jobs, or the loop would get more of them."""
+        """If this failed, a loop's running job would be repeated because the group has removed its member."""
         self.respond(apis.SHARE_HEARTBEAT, REMOVED)
         self.world.run(1)
-        self.fails(CommitFailed, self.records.commit())
-        self.offer(3)
-        self.assertEqual(self.result(anext(self.records)).offset, 3)
         self.result(self.records.commit())
-        self.assertEqual(self.acknowledged(), [(3, ACCEPT, {})])
+        self.assertEqual(self.acknowledged(0), [(1, ACCEPT, {})])
 
     def test_lost_session(self):
-        """If this failed, a commit would report success, or the loop would get jobs without their locks."""
-        self.respond(apis.SHARE_ACKNOWLEDGE, DISCONNECT)
-        self.world.run(OVERDUE_S + 0.5)
-        self.fails(CommitFailed, self.records.commit())
+        """If this failed, a finished job would run again, or the loop would get jobs without their locks."""
+        self.leaders.link.end()
+        self.world.run(0.5)
+        self.result(self.records.commit())
+        self.assertEqual(self.acknowledged(0), [(1, ACCEPT, {"lock_lost": True})])
         self.assertEqual(self.result(self.records.poll(timeout=0.5)), [])
+
+    def test_paused_partition(self):
+        """If this failed, the fetched jobs of a paused partition would run, or be accepted without running."""
+        self.records.pause()
+        self.assertEqual(self.result(self.records.poll(timeout=1.0)), [])
+        self.assertEqual(self.acknowledged(), [(1, ACCEPT, {}), (2, RELEASE, {"not_started": True})])
+        self.offer(3)
+        self.assertEqual(self.leaders.offered, [(3, 1)])
+        self.records.resume()
+        self.assertEqual([job.offset for job in self.result(self.records.poll(timeout=1.0))], [3])
 
     def test_second_loop_does_not_accept_the_job_of_the_first(self):
         """If this failed, a job would be accepted while it runs."""

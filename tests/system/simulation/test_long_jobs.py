@@ -9,7 +9,7 @@ from nebula.client import GiveUp
 from nebula.model import TopicPartition
 from nebula.wire.queue_restrictions import MAX_RUNNING
 from tests.support.simulator.cluster.job_limits import most_running
-from tests.support.simulator.cluster.jobs import CeleryWorker
+from tests.support.simulator.cluster.jobs import CeleryWorker, LoopWorker
 from tests.support.simulator.cluster.long_jobs import QUEUE, LongJobCluster, LongJobsWorld, LongJobWorker
 from tests.support.tiers import in_tier
 
@@ -43,6 +43,24 @@ class LongJobCase(SynchronousTestCase):
         self.busy.exit("killed")
         self.cluster.run_for(0.2)
         self.assertEqual([(run.worker, run.delivery) for run in self.cluster.runs[2:]], [(self.idle, 2)] * 2)
+
+
+class LoopTests(SynchronousTestCase):
+    def test_leader_is_killed_during_a_job(self):
+        """If this failed, a change of leader would start a loop's running job on another member of its group."""
+        for idle_kind in LoopWorker, LongJobWorker:
+            cluster = LongJobCluster(size=3)
+            cluster.partitions = (1,)
+            with cluster.running():
+                cluster.send(QUEUE, ["long"], 15.0)
+                busy = LoopWorker(cluster, 1, (QUEUE,))
+                cluster.wait("the job runs", lambda cluster=cluster: cluster.runs)
+                idle_kind(cluster, 1, (QUEUE,))
+                cluster.run_for(1.0)
+                cluster.kill_leader()
+                cluster.settle()
+                cluster.drain((QUEUE,))
+                self.assertEqual(([run.worker for run in cluster.runs], len(cluster.finished())), ([busy], 1))
 
 
 class OneNodeTests(LongJobCase):

@@ -27,11 +27,11 @@ Rules:
 
 - `job`: a job, its states and its outcomes.
 - `policy`: the decisions about a failed attempt.
-- `source`: the protocol that workers and Celery use, and what its two implementations share.
+- `source`: the base of the two sources, with all that workers and Celery call.
 - `backlog`: the order in which handlers get jobs.
 - `group_source`: the source for a consumer group, which commits its `progress`. `second_reader` fetches the records
   of waiting keys again, and `orders` what an operator wants done with them.
-- `queue`: the source for a share group.
+- `queue`: the source for a share group, from which loops take their jobs too.
 - `dead_letters`: the form of a dead letter; `resending` sends them back.
 - `tracebacks`: the text of a failure, for its dead letter and for the log.
 """

@@ -19,7 +19,7 @@ from nebula.client.core.jobs.orders import follow_orders
 from nebula.client.core.jobs.policy import KeyDelay, WaitingPlace, choose_wait, used_by_delay
 from nebula.client.core.jobs.progress import ONLY_TOPIC, BufferShare, HandledOffsets, TopicTurn
 from nebula.client.core.jobs.second_reader import SecondReader
-from nebula.client.core.jobs.source import RANK_STEP, BufferedSource, SourceOptions
+from nebula.client.core.jobs.source import RANK_STEP, JobSource, SourceOptions
 from nebula.client.core.loop import LoopTimer, Task
 from nebula.client.core.membership.commits import CommittedOffset
 from nebula.client.core.membership.group import GroupConsumer
@@ -49,7 +49,7 @@ ORDERING_KEYS: dict[str | None, Callable[[Message], Hashable]] = {
 GroupJob = FetchedJob[HandledOffsets]
 
 
-class GroupSource(BufferedSource[HandledOffsets]):
+class GroupSource(JobSource[HandledOffsets]):
     """The jobs of a consumer group's member. It is the consumer's `WorkerProgress`."""
 
     def __init__(

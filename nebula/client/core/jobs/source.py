@@ -1,12 +1,12 @@
 """The source of a worker's jobs: it fills a `Backlog` from a group, passes the outcomes on, and stops in order.
 
-`JobSource` is all that handlers and Celery use. `BufferedSource` has what its two implementations share:
+`JobSource` is all that handlers and Celery use. Its subclasses are in
 `nebula.client.core.jobs.group_source` and `nebula.client.core.jobs.queue.source`.
 """
 
 import math
 from collections.abc import Callable, Mapping
-from typing import Any, NamedTuple, Protocol
+from typing import Any, NamedTuple
 
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.jobs.backlog import Backlog
@@ -28,59 +28,6 @@ WAKES_PER_HANDLER = 2
 """The idle handlers that each woken one wakes in turn, while jobs are ready."""
 
 
-class JobSource(Protocol):
-    """The jobs of one member of a group. Any thread may use it, and no call waits for the cluster."""
-
-    group: str
-    error: BaseException | None
-    """The first error that has stopped the source."""
-    is_stopping: bool
-    is_over: bool
-    """Whether the member has left its group. Nothing that handlers do counts any more."""
-    on_lost_lock: Callable[[], object] | None
-    """Called once, when started jobs have lost their locks."""
-
-    @property
-    def ready(self) -> int:
-        """How many jobs could be taken now."""
-
-    def take(self) -> FetchedJob[Any] | None:
-        """The next job; None if none is ready. The caller must settle it."""
-
-    def notify_when_ready(self, wake: Callable[[], object]) -> bool:
-        """Call `wake` once, when a job may be ready or the source stops. Returns False if that is already the case."""
-
-    def wake_others(self) -> None:
-        """Wake more idle handlers if jobs are left. A handler calls this after it was woken and has taken one."""
-
-    def start(self, job: FetchedJob[Any], now: float) -> bool:
-        """Begin an attempt. False: the job may be another member's by now, so the caller returns it."""
-
-    def is_in_doubt(self, job: FetchedJob[Any], now: float) -> bool:
-        """Whether it is not known yet if a started job has lost its lock."""
-
-    def history(self, job: FetchedJob[Any], now: float) -> AttemptHistory:
-        """All that counts against a job whose attempt has failed, apart from that attempt."""
-
-    def note_dead_letter(self, job: FetchedJob[Any], now: float) -> None:
-        """Report that a job's dead letter is stored, before the job is settled."""
-
-    def settle(self, job: FetchedJob[Any], outcome: JobOutcome | NextAttempt) -> None:
-        """End an attempt, or give back a job that has not started."""
-
-    def flush(self) -> None:
-        """Pass the outcomes on at once. Otherwise they wait briefly, or until a handler is idle."""
-
-    def set_concurrency(self, handlers: int) -> None:
-        """Report how many handlers take jobs at present, so that a queue leaves the others' jobs to other workers."""
-
-    def stop(self, error: BaseException | None = None) -> None:
-        """Hand out no more jobs, wait for the taken ones until the stop timeout, and leave the group."""
-
-    async def ended(self) -> None:
-        """Wait until the source is over. Only the core can await this."""
-
-
 class SourceOptions(NamedTuple):
     """The arguments of a worker that concern the core."""
 
@@ -91,7 +38,7 @@ class SourceOptions(NamedTuple):
     idle_timeout: float | None = None
     must_stop: Callable[[], bool] | None = None
     slots: JobSlots | None = None
-    """The capacity that a queue shares with others, instead of `concurrency`."""
+    """The capacity of a loop, or the one that Celery's queues share, instead of `concurrency`."""
     ranks: Mapping[str, int] | None = None
     """The position of each topic in a strict order; None without such an order."""
     rules: RetryRules | None = None
@@ -104,8 +51,8 @@ class SourceOptions(NamedTuple):
     """The host's function with which other threads have the core make a call; None if there are no other threads."""
 
 
-class BufferedSource[PartitionT]:
-    """A `JobSource` that keeps a backlog filled until it is stopped."""
+class JobSource[PartitionT = Any]:
+    """The jobs of one member of a group. It keeps a backlog filled until it is stopped."""
 
     _idle_tick_s = IDLE_TICK_S
 
@@ -117,9 +64,13 @@ class BufferedSource[PartitionT]:
         self.options = options
         self.backlog = Backlog[PartitionT](cluster.loop.new_lock())
         self.take = self.backlog.take
+        """Returns the next job, which the caller must settle; None if none is ready."""
         self.is_stopping = self.is_over = False
+        """A source is over when its member has left the group. Nothing that handlers do counts any more."""
         self.error: BaseException | None = None
+        """The first error that has stopped the source."""
         self.on_lost_lock: Callable[[], object] | None = None
+        """Called once, when started jobs have lost their locks."""
         self._ended: Promise[None] = self._loop.promise()
         self._stop_by = math.inf
         self._busy_at = self._loop.now
@@ -129,53 +80,64 @@ class BufferedSource[PartitionT]:
         consumer.on_pollable, consumer.waits_for_group_kind = self.pump_soon, False
         self.pump_soon()
 
-    # The `JobSource`, for any thread.
+    # The methods for handlers. Any thread may call them, and none waits for the cluster.
 
     @property
     def ready(self) -> int:
+        """How many jobs could be taken now."""
         return self.backlog.ready
 
     def notify_when_ready(self, wake: Callable[[], object]) -> bool:
+        """Call `wake` once, when a job may be ready or the source stops. Returns False if that is already the case."""
         is_idle = self.backlog.add_idle_handler(wake)
         if is_idle and self.backlog.settled:
             self.flush()
         return is_idle
 
     def wake_others(self) -> None:
+        """Wake more idle handlers if jobs are left. A handler calls this after it was woken and has taken one."""
         self.backlog.wake_handlers(WAKES_PER_HANDLER)
 
     def start(self, job: FetchedJob[PartitionT], now: float) -> bool:
+        """Begin an attempt. False: the job may be another member's by now, so the caller returns it."""
         job.state = RUNNING
         return True
 
     def is_in_doubt(self, job: FetchedJob[PartitionT], now: float) -> bool:
+        """Whether it is not known yet if a started job has lost its lock."""
         return False
 
     def history(self, job: FetchedJob[PartitionT], now: float) -> AttemptHistory:
+        """All that counts against a job whose attempt has failed, apart from that attempt."""
         return job.history
 
     def note_dead_letter(self, job: FetchedJob[PartitionT], now: float) -> None:
-        """Only a job with an ordering key has delayed others."""
+        """Report that a job's dead letter is stored, before it is settled. Only one with a key has delayed others."""
 
     def settle(self, job: FetchedJob[PartitionT], outcome: JobOutcome | NextAttempt) -> None:
+        """End an attempt, or give back a job that has not started."""
         if isinstance(outcome, NextAttempt):
             self._retry(job, outcome)
         else:
             self.backlog.settle(job, outcome)
 
     def flush(self) -> None:
+        """Pass the outcomes on at once. Otherwise they wait briefly, or until a handler is idle."""
         self._in_core(self.pump_soon)
 
     def set_concurrency(self, handlers: int) -> None:
+        """Report how many handlers take jobs at present, so that a queue leaves the others' jobs to other workers."""
         self.options = self.options._replace(concurrency=handlers)
         self._in_core(self.pump_soon)
 
     def stop(self, error: BaseException | None = None) -> None:
+        """Hand out no more jobs, wait for the taken ones until the stop timeout, and leave the group."""
         self.is_stopping = self.backlog.is_closed = True
         if not self.is_over:
             self._in_core(self.stop_by, math.inf, error)
 
     async def ended(self) -> None:
+        """Wait until the source is over. Only the core can await this."""
         await self._ended
 
     def _retry(self, job: FetchedJob[PartitionT], attempt: NextAttempt) -> None:

@@ -6,8 +6,8 @@ from typing import Any
 from unittest.mock import patch
 
 from nebula.broker.coordinators.calls import allocate_tenant_tickets
-from nebula.client.core.jobs.queue.session import WORK_S
 from nebula.cluster.shares import positions, tenants
+from nebula.client.core.jobs.queue.loop import WORK_S
 from nebula.cluster.shares.allocation import GRACE_S
 from nebula.cluster.shares.tenant_allocation import HANDOVER_S
 from nebula.wire.queue_restrictions import FAIR_KEYS, MAX_RUNNING_PER_KEY
@@ -100,8 +100,7 @@ class TenantWorld(TenantCluster, JobWorld):
 
     def _check_contract(self, letters: dict[str, str]) -> None:
         super()._check_contract(letters)
-        # A loop does not reclaim its job at a new leader.
-        if self._is_limited and self._kind is not LoopWorker and self.most_per_tenant() > LIMIT:
+        if self._is_limited and self.most_per_tenant() > LIMIT:
             self.fail(f"{self.most_per_tenant()} jobs of a tenant have run at once, with a limit of {LIMIT}")
         self.wait("the cluster has settled", lambda: not unsettled(self), every=100)
         self.run_for(10.0)

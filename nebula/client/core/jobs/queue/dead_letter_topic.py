@@ -4,8 +4,7 @@ A worker checks when it starts. A loop checks only before a last attempt or a re
 failing jobs creates no topic. Both check again if a leader reports that the topic is missing.
 """
 
-from collections.abc import Mapping
-from typing import Any, Protocol
+from typing import TYPE_CHECKING
 
 from nebula.client.core.administration.admin import TopicCalls
 from nebula.client.core.administration.letter_topics import create_letter_topic
@@ -16,35 +15,29 @@ from nebula.client.core.producing.schedules import cluster_level
 from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, NotAuthorised
 from nebula.errors.permissions import TO_ALLOW, command
 from nebula.levels import OLDEST
-from nebula.model import TopicPartition
 from nebula.records.letters import letter_topic
+
+if TYPE_CHECKING:
+    from nebula.client.core.jobs.queue.fetcher import JobFetcher
 
 TOPIC_CONFIG, COPY_CONFIG = "errors.deadletterqueue.topic.name", "errors.deadletterqueue.copy.record.enable"
 RECHECK_S = 5.0
 """The minimum time between two checks."""
 
 
-class QueueFetcher(Protocol):
-    """The members of `nebula.client.core.jobs.queue.session.ShareFetcher` that the checks need."""
-
-    closed: bool
-
-    @property
-    def positions(self) -> Mapping[TopicPartition, Any]: ...
-    def pump_soon(self) -> None: ...
-
-
 class QueueDeadLetters:
     """Checks a group's config and its dead letter topic, and sets up what is missing."""
 
-    def __init__(self, cluster: Cluster, member: CoordinatedMembership, fetcher: QueueFetcher) -> None:
+    def __init__(self, cluster: Cluster, member: CoordinatedMembership, fetcher: JobFetcher) -> None:
         self._cluster = cluster
         self._admin = TopicCalls(cluster)
         self._group = member.coordinator.group
         self._fetcher = fetcher
         self._topic = self._default_topic = letter_topic(self._group)
         self.is_checked = False
-        """Whether the first attempt is over. The worker then fetches jobs, even if it has failed."""
+        """Whether the first attempt is over, even if it has failed."""
+        self.delays_fetches = False
+        """Whether the first attempt is in progress."""
         self._checking = self._warned = False
         self._attempt: Promise[None] = cluster.loop.promise()
         """Resolved when the first attempt of the latest check is over."""
@@ -53,6 +46,7 @@ class QueueDeadLetters:
         """Start a check, unless one is in progress or has just ended."""
         if not self._checking:
             self._checking, self._attempt = True, self._cluster.loop.promise()
+            self.delays_fetches = not self.is_checked
             self._cluster.loop.background(self._check()).then(self._end_check)
 
     async def check(self) -> None:
@@ -78,7 +72,7 @@ class QueueDeadLetters:
                 should_retry = error.retriable
                 if not should_retry:
                     self._warn(str(error))
-            self.is_checked = True
+            self.is_checked, self.delays_fetches = True, False
             self._attempt.resolve(None)
             self._fetcher.pump_soon()
             await self._cluster.loop.sleep(RECHECK_S)

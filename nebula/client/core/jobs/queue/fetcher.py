@@ -1,4 +1,4 @@
-"""The requests of a queue's worker: it acquires the jobs that `JobScheduler` allows, and acknowledges each one.
+"""The requests of a queue's member: it acquires the jobs that `JobScheduler` allows, and acknowledges each one.
 
 A session has one request in flight, so an acknowledgement waits behind a fetch that waits for jobs. Therefore fetches
 wait only briefly while the worker has jobs. A finished job is accepted again until a leader confirms that, even after
@@ -7,76 +7,96 @@ its lock was lost. `running_locks` has the rules for the jobs that are still run
 
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
-from itertools import filterfalse, groupby, starmap
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import filterfalse, groupby
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
-from nebula.client.core.connections.apis import SHARE_ACKNOWLEDGE
-from nebula.client.core.consuming.positions import NO_LIMIT
-from nebula.client.core.consuming.starts import Start
+from nebula.client.core.connections.apis import SHARE_ACKNOWLEDGE, SHARE_FETCH, ApiKey, Body
+from nebula.client.core.connections.cluster import Cluster
+from nebula.client.core.consuming.outage import Outage
 from nebula.client.core.jobs.job import FINISHED
 from nebula.client.core.jobs.queue.acknowledgements import (
     ACCEPTED,
+    JobKey,
     JobPosition,
     QueueJob,
     joined,
     unfinished_acknowledgement,
 )
-from nebula.client.core.jobs.queue.member import ShareGroupConsumer
+from nebula.client.core.jobs.queue.dead_letter_topic import QueueDeadLetters
 from nebula.client.core.jobs.queue.next_jobs import MAX_UNSTORED_S, NextJobsSender
 from nebula.client.core.jobs.queue.running_locks import LEADER_CHECK_S, RunningJobs, RunningLocks, running_rows
-from nebula.client.core.jobs.queue.scheduler import PROBE_S, JobReceiver, JobScheduler, JobSession
+from nebula.client.core.jobs.queue.scheduler import PROBE_S, JobScheduler
 from nebula.client.core.jobs.queue.session import (
     ACCEPT,
     ALONE,
+    LIMITED_ALONE_WAIT_S,
     MAX_RECORDS_AT_ONCE,
     RENEW,
     RENEWALS,
+    STRICT,
     WITH_OTHERS,
     WITH_RENEWALS,
     Acknowledgements,
-    ShareFetcher,
-    SharePosition,
+    JobSession,
     acknowledgement_rows,
+    forgotten_rows,
 )
-from nebula.client.core.membership.coordinated_group import IdentifiedPartition
+from nebula.client.core.membership.coordinated_group import CoordinatedMembership, IdentifiedPartition
 from nebula.client.core.records.building import Message, SharedMessage, delivered, read
-from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, CorruptRecords, from_kafka
+from nebula.errors.client import CancelledByCaller, ClientClosed, ClientError, CorruptRecords, ServerError, from_kafka
 from nebula.errors.words import format_count
 from nebula.model import Buffer, InvalidBatch, Offset, TopicPartition
 from nebula.records.batch import valid_prefix
 from nebula.wire import errors
-from nebula.wire.queue_restrictions import LACKS_SLOTS
+from nebula.wire.queue_restrictions import IS_LIMITED, LACKS_SLOTS
 
 if TYPE_CHECKING:
+    from nebula.client.core.jobs.queue.source import QueueSource
     from nebula.wire import bodies
 
-FLUSH_POLL_S = 0.01
-"""Seconds between checks of whether all acknowledgements are sent."""
 RESEND_AFTER_S = 2 * MAX_UNSTORED_S
 """The age of a job from which its acknowledgement no longer waits for a NextJobs request to have it stored."""
 LOCKS_LOST = errors.NOT_LEADER_OR_FOLLOWER, errors.FENCED_LEADER_EPOCH, errors.UNKNOWN_TOPIC_ID
 _PARTITION = attrgetter("partition", "record.topic")
-_ACKNOWLEDGING, _FINISHED, _ERROR, _OFFSET = map(attrgetter, ("acknowledging", "finished", "error", "offset"))
+_ACKNOWLEDGING, _FINISHED, _OFFSET = map(attrgetter, ("acknowledging", "finished", "offset"))
 
 
-class JobFetcher(ShareFetcher):
-    """The `ShareFetcher` of a worker. `JobScheduler` starts each session's next request when the previous one ends."""
+class JobFetcher:
+    """The `Fetcher` of a share group. `JobScheduler` starts each session's next request when the previous one ends."""
 
-    position_class = JobPosition
-    accepts_late = True
-    positions: dict[TopicPartition, JobPosition]  # type: ignore[assignment]
-    _sessions: dict[int, JobSession]  # type: ignore[assignment]
-    receiver: JobReceiver
+    source: QueueSource
     uses_next_jobs = False
     """Whether the worker wants NextJobs, whose acknowledgements a later response confirms."""
+    may_block = False
+    """Whether a job can block the client's thread, so that the member needs long locks."""
     _scheduler: JobScheduler | None = None
     """The scheduler; None until `attach`. No request is made before that."""
 
-    def __init__(self, *arguments: Any) -> None:
-        super().__init__(*arguments)
-        self.active: dict[tuple[IdentifiedPartition, Offset], QueueJob] = {}
+    def __init__(
+        self, cluster: Cluster, name: str, member: CoordinatedMembership, news: Callable[[], None], outage: Outage
+    ) -> None:
+        self._cluster, self._loop, self._purpose = cluster, cluster.loop, f"share {name}"
+        self._member, self._group, self._news, self._outage = member, member.coordinator.group, news, outage
+        self._sessions: dict[int, JobSession] = {}
+        self.closed = self._refreshing = False
+        self._lock_s = 30.0
+        """The acquisition lock timeout: how long a leader waits for an acknowledgement."""
+        self.positions: dict[TopicPartition, JobPosition] = {}
+        self.delay_max_ms = 0
+        """The longest delay with which the brokers take a record back; 0 if they know no delays."""
+        self.delivery_limit = 0
+        """The group's share.delivery.count.limit; 0 if the brokers do not report it.
+        Those count every release as a delivery."""
+        self.pause_end_ms = 0
+        """The end of the queue's latest pause, according to the latest fetch; 0 if there was none."""
+        self.tolerate: Callable[[str, ClientError], bool] = lambda _topic, _error: False
+        """Returns whether the member continues after this error of a topic, although it is not retriable."""
+        self.dead_letters = QueueDeadLetters(cluster, member, self)
+        self.on_acknowledged: Callable[[Acknowledgements, Mapping[IdentifiedPartition, int]], None] | None = None
+        """Called with the acknowledgements of each ShareFetch and ShareAcknowledge, and the leader's error codes."""
+        self.active: dict[JobKey, QueueJob] = {}
         """The jobs in the backlog."""
         self.waiting: set[QueueJob] = set()
         """The failed ones among them that wait for a retry, and leave their handlers to other jobs."""
@@ -92,20 +112,25 @@ class JobFetcher(ShareFetcher):
         self._assigned: object = None
         """The positions and their leaders when the sessions last got their partitions."""
 
-    def attach(self, receiver: JobReceiver, scheduler: JobScheduler) -> None:
-        """Begin to fetch jobs for `receiver`."""
-        self.receiver, self._scheduler, self.may_block = receiver, scheduler, receiver.slots.may_block
-        scheduler.workers.setdefault(receiver.slots, []).append(self)
-        self.dead_letters.check_soon()
+    def attach(self, source: QueueSource, scheduler: JobScheduler) -> None:
+        """Begin to fetch jobs for `source`."""
+        self.source, self._scheduler, self.may_block = source, scheduler, source.slots.may_block
+        scheduler.workers.setdefault(source.slots, []).append(self)
 
     def pump_soon(self) -> None:
         if self._scheduler is not None and not self.closed:
             self._scheduler.pump_soon()
 
+    def close(self) -> None:
+        self.closed = True
+        self.end_sessions()
+
     def end_sessions(self) -> None:
+        """End the sessions by closing their connections. Unfinished jobs go to other members."""
         for session in self._sessions.values():
             session.keep_open(None)
-        super().end_sessions()
+            session.reset()
+        self._cluster.drop([self._purpose])
 
     @property
     def can_return_jobs(self) -> bool:
@@ -143,13 +168,13 @@ class JobFetcher(ShareFetcher):
     def send_before_fetch(self) -> None:
         """Start the requests that a fetch must not delay, and find the sessions that may fetch."""
         leader_of = self._cluster.metadata.leader
-        leaders = [None if each.leaving else leader_of(tp) for tp, each in self.positions.items()]
+        leaders = [None if each.leaving or each.paused else leader_of(tp) for tp, each in self.positions.items()]
         if -1 in leaders or self._assigned != (self.positions, leaders):
             self._assigned = dict(self.positions), leaders
             self._assign_sessions()
         if None in leaders:
-            self._follow_leaders(each for each in self.running_locks.needed_positions() if each.leaving)
-        self.readable, may_fetch = [], self.dead_letters.is_checked and not self.receiver.is_stopping
+            self._follow_leaders(each for each in self.running_locks.needed_positions() if each.leaving or each.paused)
+        self.readable, may_fetch = [], not (self.dead_letters.delays_fetches or self.source.is_stopping)
         for session in self.sessions:
             session.positions = session.assigned
             if not session.fetching:
@@ -161,13 +186,19 @@ class JobFetcher(ShareFetcher):
 
     def _assign_sessions(self) -> None:
         """Give each session the partitions of its leader."""
-        by_leader = self._follow_leaders(each for each in self.positions.values() if not each.leaving)
+        by_leader = self._follow_leaders(each for each in self.positions.values() if not (each.leaving or each.paused))
         for session in self.sessions:
             session.assigned = by_leader.get(session.leader, [])
 
     def _follow_leaders(self, positions: Iterable[JobPosition]) -> dict[int, list[JobPosition]]:
-        """Move partitions to the sessions of their present leaders, and return them by leader."""
-        by_leader = self._by_leader(positions)
+        """Move partitions to the sessions of their present leaders, and return them by leader.
+        Unknown leaders are looked up."""
+        by_leader: dict[int, list[JobPosition]] = {}
+        for each in positions:
+            by_leader.setdefault(self._cluster.metadata.leader(each.tp), []).append(each)
+        if by_leader.pop(-1, None) and not self._refreshing:
+            self._refreshing = True
+            self._loop.background(self._refresh())
         for leader, led in by_leader.items():
             session = self._sessions.setdefault(leader, JobSession(self, leader))
             if moved := [each for each in led if each.leader != leader]:
@@ -178,6 +209,22 @@ class JobFetcher(ShareFetcher):
                 self._end_long_wait(session)
         self.sessions = list(self._sessions.values())
         return by_leader
+
+    async def _refresh(self) -> None:
+        try:
+            await self._cluster.refresh({tp.topic for tp in self.positions})
+        except ClientError as failed:
+            self._outage.failed(f"group {self._group}", failed)
+        else:
+            metadata = self._cluster.metadata
+            for tp in list(self.positions):
+                known = metadata.topics.get(tp.topic)
+                deleted = known is None or known.error == errors.UNKNOWN_TOPIC_OR_PARTITION
+                if not deleted and metadata.leader(tp) < 0:
+                    self._outage.failed(tp, from_kafka(errors.LEADER_NOT_AVAILABLE, f"{tp} has no leader right now"))
+        await self._loop.sleep(self._cluster.settings.retry_first * 5)
+        self._refreshing = False
+        self.pump_soon()
 
     def _end_long_wait(self, session: JobSession) -> None:
         """Give up a fetch that began while the worker was idle, if it would keep jobs from being reclaimed in time."""
@@ -214,16 +261,16 @@ class JobFetcher(ShareFetcher):
 
     def _may_group(self, position: JobPosition) -> bool:
         """Whether a partition's acknowledgements may wait for those of further jobs."""
-        return self.receiver.is_delaying_requests and not self.receiver.is_stopping and position.only_accepts
+        return self.source.is_delaying_requests and not self.source.is_stopping and position.only_accepts
 
     def _can_fetch_carry(self, session: JobSession, position: JobPosition) -> bool:
-        return position.only_accepts and position in session.positions and self.receiver.slots.fetches_all_partitions
+        return position.only_accepts and position in session.positions and self.source.slots.fetches_all_partitions
 
     def send_after_fetch(self) -> None:
         """Send the acknowledgements that no fetch has carried, or an empty request that checks the leader."""
         for session in self.sessions:
             for each in () if session.fetching else self._locked_by(session):
-                must_check = self.receiver.slots.prefetches and self._loop.now - session.asked_at >= LEADER_CHECK_S
+                must_check = self.source.slots.prefetches and self._loop.now - session.asked_at >= LEADER_CHECK_S
                 if must_check or (each.outcomes and not self._may_group(each)):
                     self._begin(session, self._acknowledge(session))
                     break
@@ -256,15 +303,16 @@ class JobFetcher(ShareFetcher):
                 self._handle_failure(each, error)
         self.end_request(session)
 
-    def _handle_failure(self, each: SharePosition, error: ClientError) -> None:
+    def _handle_failure(self, each: JobPosition, error: ClientError) -> None:
         if error.kafka_code in LOCKS_LOST:
             each.drop()
             for session in self.sessions:
                 session.reclaim_at = min(session.reclaim_at, self._loop.now + PROBE_S)
-        super()._handle_failure(each, error)
-
-    def _note_restrictions(self, flags: int) -> None:
-        self.receiver.restrict(flags)
+        if error.retriable or isinstance(error, ServerError) or self.tolerate(each.tp.topic, error):
+            self._cluster.metadata.lost(each.tp)
+            self._outage.failed(each.tp, error)
+        else:
+            each.error = error
 
     def _lose_session(self, leader: int) -> None:
         session, metadata = self._sessions[leader], self._cluster.metadata
@@ -274,6 +322,34 @@ class JobFetcher(ShareFetcher):
         for each in self._needed_at(session):
             if metadata.leader(each.tp) == leader:
                 metadata.lost(each.tp)
+
+    async def _ask[RequestT: (bodies.ShareFetchRequest, bodies.ShareAcknowledgeRequest), ResponseT: Body](
+        self, session: JobSession, key: ApiKey[RequestT, ResponseT], body: RequestT, wait_s: float = 0.0
+    ) -> ResponseT:
+        """Send a session's next request. :raises ClientError: it failed, and the session has ended."""
+        body["group_id"], body["member_id"] = self._group, self._member.member
+        body["share_session_epoch"] = session.epoch
+        connection = None
+        try:
+            session.connection = connection = self._cluster.node(session.leader, self._purpose)
+            connection.outlasts_blocking = self.may_block
+            timeout = self._cluster.settings.request_timeout + wait_s
+            response = (await connection.call(key, body, timeout)).body
+            if response["error_code"]:
+                raise from_kafka(
+                    response["error_code"], f"group {self._group!r}: {response['error_message'] or 'rejected'}"
+                )
+            session.advance()
+            if (restrictions := response.get("restrictions", 0)) or session.restrictions:
+                session.restrictions = restrictions
+                self.source.restrict(restrictions)
+            return response
+        except ClientError:
+            session.reset()
+            if connection is not None:
+                connection.close()  # that ends the session, so other members get its records at once
+            self._lose_session(session.leader)
+            raise
 
     # Fetching.
 
@@ -309,7 +385,7 @@ class JobFetcher(ShareFetcher):
         next_jobs = self.uses_next_jobs and is_steady and self._loop.now >= session.next_jobs_from
         pause_s = PROBE_S
         try:
-            response = await self._acquire(session.leader, positions, accepted, requested, wait_s, mode, next_jobs)
+            response = await self._acquire(session, positions, accepted, wait_s, mode, next_jobs)
             if session.is_new:
                 session.reclaims = response.get("reclaims", False)
                 session.keep_open(session.connection if session.reclaims and not self.closed else None)
@@ -342,16 +418,84 @@ class JobFetcher(ShareFetcher):
             self.pump_soon()  # the other leaders may use the free handlers meanwhile
             await self._loop.sleep(pause_s)
 
-    def _acquired(self, leader: int, position: Any, row: bodies.ShareFetchResponsePartitions) -> None:
-        try:
-            position.give(row)
-            jobs = position.take(NO_LIMIT, mark=True)
-        except (InvalidBatch, CorruptRecords) as error:
-            position.error = error if isinstance(error, CorruptRecords) else CorruptRecords(f"{position.tp}: {error}")
+    async def _acquire(
+        self,
+        session: JobSession,
+        positions: Sequence[JobPosition],
+        accepted: Acknowledgements,
+        wait_s: float,
+        last_tries: int,
+        next_jobs: bool,
+    ) -> bodies.ShareFetchResponse:
+        """Send one ShareFetch, take its records, and return its response. :raises ClientError: it failed."""
+        records, settings = session.requested, self._cluster.settings
+        if last_tries == ALONE and session.restrictions & IS_LIMITED:
+            wait_s = LIMITED_ALONE_WAIT_S
+        else:
+            wait_s = self._outage.limit_wait(wait_s)
+        by_identity = {each.identity: each for each in positions}
+        rows = {
+            identity: accepted.get(identity, [])
+            for identity in by_identity
+            if identity not in session.known or accepted.get(identity)
+        }
+        body: bodies.ShareFetchRequest = {
+            "max_wait_ms": int(wait_s * 1000),
+            "min_bytes": 1,
+            "max_bytes": settings.fetch_max_bytes,
+            "last_tries": last_tries,
+            "read_committed": settings.isolation == "read_committed",
+            "is_worker": True,
+            "accepts_late": True,
+            "may_block": self.may_block,
+            "max_records": records,
+            "batch_size": records,
+            "share_acquire_mode": STRICT,
+            "is_renew_ack": False,
+            "topics": cast("list[bodies.ShareFetchRequestTopics]", acknowledgement_rows(rows)),
+            "forgotten_topics_data": forgotten_rows(session.known - by_identity.keys()),
+        }
+        if next_jobs:
+            body["next_jobs"] = True
+        if not session.epoch:
+            body["reclaims"] = True
+        response = await self._ask(session, SHARE_FETCH, body, wait_s)
+        session.known = set(by_identity)
+        if records or response.get("probed"):
+            session.last_try = response.get("last_try", False)
+        self.delay_max_ms, self.delivery_limit = response.get("delay_max_ms", 0), response.get("delivery_limit", 0)
+        self._lock_s = response["acquisition_lock_timeout_ms"] / 1000 or self._lock_s
+        self.pause_end_ms = response.get("pause_end_ms", 0)
+        if response.get("no_dead_letter_topic") or (session.last_try and not self.dead_letters.is_checked):
+            self.dead_letters.check_soon()
+        for topic in response["responses"]:
+            for row in topic["partitions"]:
+                each = by_identity.pop(IdentifiedPartition(bytes(topic["topic_id"]), row["partition_index"]), None)
+                if each is not None and each is self.positions.get(each.tp):
+                    self._take(session, each, row)
+        for each in by_identity.values():  # a response omits the partitions that have neither records nor an error
+            self._outage.answers(each.tp)
+            each.is_drained = True
+        return response
+
+    def _take(self, session: JobSession, position: JobPosition, row: bodies.ShareFetchResponsePartitions) -> None:
+        if row["error_code"]:
+            what = f"reading {position.tp} for group {self._group!r}"
+            self._handle_failure(
+                position, self._cluster.refusal(row["error_code"], what, "READ", "TOPIC", position.tp.topic)
+            )
             return
-        finally:
-            ranges, position.out = position.out, []
-        self._deliver(self._sessions[leader], position, jobs, starmap(range, ranges))
+        self._outage.answers(position.tp)
+        position.is_drained = not row["acquired_records"]
+        if not row["acquired_records"]:
+            return
+        try:
+            jobs = position.read_acquired(row)
+        except InvalidBatch as error:
+            position.error = CorruptRecords(f"{position.tp}: {error}")
+            return
+        acquired = [range(each["first_offset"], each["last_offset"] + 1) for each in row["acquired_records"]]
+        self._deliver(session, position, jobs, acquired)
 
     def add_new_jobs(
         self, session: JobSession, position: JobPosition, offsets: range, earlier_end: Offset, batches: Buffer
@@ -377,7 +521,7 @@ class JobFetcher(ShareFetcher):
         self, session: JobSession, position: JobPosition, jobs: list[Message], acquired: Iterable[range]
     ) -> None:
         if self.active:
-            self.receiver.collect()
+            self.source.collect()
         # A stalled process reads the response late, when the locks may have expired.
         since, finished = min(self._loop.now, session.due_at), self.unconfirmed[position.identity]
         if not finished.isdisjoint(map(_OFFSET, jobs)):
@@ -385,11 +529,9 @@ class JobFetcher(ShareFetcher):
         position.locked |= dict.fromkeys(map(_OFFSET, jobs), since)
         for offsets in acquired:
             for offset in filterfalse(position.locked.__contains__, offsets):
-                position.outcomes[offset] = (
-                    ACCEPTED  # it has finished here already, or compaction has removed its record
-                )
+                position.outcomes[offset] = ACCEPTED  # it has finished here, or compaction has removed its record
                 position.oldest_start = -math.inf
-        self.receiver.deliver(position, jobs)
+        self.source.deliver(position, jobs)
 
     # Acknowledging.
 
@@ -418,7 +560,7 @@ class JobFetcher(ShareFetcher):
                 continue
             late = unconfirmed.difference(position.outcomes, position.unstored)
             if late and not self._leaders_accept_late:
-                self._abandon_unconfirmed(position.identity, late)
+                self._abandon(position.identity, late)
             elif late and not session.epoch:
                 return False
             elif late and self._loop.now - session.accepted_late_at >= PROBE_S:
@@ -426,7 +568,7 @@ class JobFetcher(ShareFetcher):
                     position.outcomes[offset] = ACCEPTED | {"lock_lost": True}
         return True
 
-    def _abandon_unconfirmed(self, partition: IdentifiedPartition, offsets: set[Offset]) -> None:
+    def _abandon(self, partition: IdentifiedPartition, offsets: set[Offset]) -> None:
         self._cluster.environment.warn(
             f"{format_count(len(offsets), 'finished job')} of group {self._group!r} may run again: "
             "no leader has confirmed the acknowledgement"
@@ -446,7 +588,7 @@ class JobFetcher(ShareFetcher):
         body: bodies.ShareAcknowledgeRequest = {"is_renew_ack": renew, "topics": acknowledgement_rows(acknowledgements)}
         session.acknowledging = True
         try:
-            response = await self._ask(session.leader, session, SHARE_ACKNOWLEDGE, body, 0.0)
+            response = await self._ask(session, SHARE_ACKNOWLEDGE, body)
         except ClientError:
             return False
         finally:
@@ -457,7 +599,7 @@ class JobFetcher(ShareFetcher):
         sent_at = self._loop.now
         body: bodies.ShareAcknowledgeRequest = {"is_renew_ack": False, "topics": running_rows(running)}
         try:
-            response = await self._ask(session.leader, session, SHARE_ACKNOWLEDGE, body, 0.0)
+            response = await self._ask(session, SHARE_ACKNOWLEDGE, body)
         except ClientError:
             return  # the next session reclaims them
         self.running_locks.apply(session, running, sent_at, response)
@@ -468,6 +610,8 @@ class JobFetcher(ShareFetcher):
 
     def _confirm(self, sent: Acknowledgements, codes: dict[IdentifiedPartition, int]) -> bool:
         """Process a leader's error codes for acknowledgements. Returns whether it has applied all."""
+        if self.on_acknowledged is not None:
+            self.on_acknowledged(sent, codes)
         for partition, batches in sent.items():
             for batch in batches:
                 # INVALID_REQUEST: the records are not in this leader's log, so it would never accept them.
@@ -502,24 +646,16 @@ class JobFetcher(ShareFetcher):
             for each in positions:
                 each.locked = dict.fromkeys(each.locked, now)
 
-    async def answer(self, renew: bool = False, but: int = -1) -> list[ClientError]:
-        """Do not wait: acknowledgements are sent as soon as possible."""
-        self.pump_soon()
-        return []
+    def unconfirmed_jobs(self) -> set[JobKey]:
+        """The finished jobs that a leader is still to confirm."""
+        needed = self.running_locks.needed_positions()
+        return {(each.identity, offset) for each in needed for offset in self.unconfirmed[each.identity]}
 
-    async def release_unstarted(self) -> None:
-        """Wait until all is acknowledged.
-        That includes the jobs of fetches in flight, which a stopped worker releases."""
-        deadline = self._loop.now + self._cluster.settings.request_timeout
-        while not self.closed and self._loop.now < deadline:
-            unconfirmed = any(self.unconfirmed[each.identity] for each in self.running_locks.needed_positions())
-            if self.is_idle and not self.requested and not unconfirmed:
-                break
-            self.pump_soon()
-            await self._loop.sleep(FLUSH_POLL_S)
+    def abandon_unconfirmed(self) -> None:
+        """Give up the finished jobs that no leader has confirmed, with a warning."""
         for partition, offsets in self.unconfirmed.items():
             if offsets and partition.topic_id not in self._member.deleted_topic_ids:
-                self._abandon_unconfirmed(partition, offsets)
+                self._abandon(partition, offsets)
 
 
 def _error_codes(response: Mapping[str, Any], field: str) -> dict[IdentifiedPartition, int]:
@@ -529,43 +665,3 @@ def _error_codes(response: Mapping[str, Any], field: str) -> dict[IdentifiedPart
         for topic in response["responses"]
         for row in topic["partitions"]
     }
-
-
-class JobConsumer(ShareGroupConsumer):
-    """The member of a share group that a `QueueSource` uses."""
-
-    fetcher_class = JobFetcher
-
-    @property
-    def jobs(self) -> JobFetcher:
-        assert isinstance(self._shares, JobFetcher)
-        return self._shares
-
-    def raise_errors(self) -> None:
-        """Do what `poll` does for a member whose records go to a backlog. :raises ClientError: reading has failed."""
-        self._check()
-        self.polled_at = self._loop.now
-        if any(map(_ERROR, self._shares.positions.values())):
-            self.poll(0, mark=False)
-
-    def _idle_too_long(self) -> bool:
-        """A worker limits each job's time instead."""
-        return False
-
-    def _take_over(self, partitions: Sequence[TopicPartition], starts: Mapping[TopicPartition, Start]) -> None:
-        """Keep the partitions of running jobs, also if the group has removed this member during an outage."""
-        needed = self.jobs.running_locks.needed_positions()
-        super()._take_over(partitions, starts)
-        for each in needed:
-            if each.tp not in self.jobs.positions:
-                self.jobs.positions[each.tp], each.leaving = each, True
-
-    def _lose(self) -> None:
-        """The group removes a member that is blocked for long, but its locks last.
-        So it keeps its jobs, and fetches no more until it has joined again."""
-        held = self.jobs.positions
-        super()._lose()
-        if self.jobs.may_block:
-            self.jobs.positions = held
-            for each in held.values():
-                each.leaving = True

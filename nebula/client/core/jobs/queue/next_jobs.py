@@ -11,16 +11,18 @@ Rules:
 
 import math
 from functools import partial
-from typing import Protocol
+from typing import TYPE_CHECKING
 
 from nebula.client.core.connections.connection import Connection, PendingNextJobs
 from nebula.client.core.jobs.queue.acknowledgements import JobPosition
-from nebula.client.core.jobs.queue.scheduler import PROBE_S, TURN_S, JobSession
+from nebula.client.core.jobs.queue.scheduler import PROBE_S, TURN_S
+from nebula.client.core.jobs.queue.session import JobSession
 from nebula.client.core.loop import Loop
-from nebula.client.core.membership.coordinated_group import IdentifiedPartition
 from nebula.errors.client import ClientClosed, ClientError
-from nebula.model import Buffer, Offset
 from nebula.wire.next_jobs import MAX_RANGES, AcceptedRange, PartitionJobs
+
+if TYPE_CHECKING:
+    from nebula.client.core.jobs.queue.fetcher import JobFetcher
 
 MAX_UNSTORED_S = 0.01
 """The maximum duration, in seconds, of finished work that is repeated if a worker and its leader crash together."""
@@ -28,24 +30,12 @@ REFUSAL_BACKOFF_S = 0.02
 """Seconds without NextJobs after a refusal, so that jobs which need ShareFetch rarely cost two requests."""
 
 
-class NextJobsOwner(Protocol):
-    """The session's fetcher. `nebula.client.core.jobs.queue.fetcher.JobFetcher` explains the members."""
-
-    @property
-    def unconfirmed(self) -> dict[IdentifiedPartition, set[Offset]]: ...
-    def add_new_jobs(
-        self, session: JobSession, each: JobPosition, offsets: range, earlier_end: Offset, batches: Buffer
-    ) -> None: ...
-    def end_request(self, session: JobSession) -> None: ...
-    def fail_session(self, session: JobSession, error: ClientError) -> None: ...
-
-
 class NextJobsSender:
     """The NextJobs requests that one ShareFetch has allowed, for its connection and its partitions."""
 
-    def __init__(self, loop: Loop, owner: NextJobsOwner, session: JobSession, positions: list[JobPosition]) -> None:
+    def __init__(self, loop: Loop, fetcher: JobFetcher, session: JobSession, positions: list[JobPosition]) -> None:
         assert session.connection is not None
-        self._loop, self._owner, self.session, self._positions = loop, owner, session, positions
+        self._loop, self._fetcher, self.session, self._positions = loop, fetcher, session, positions
         self.connection: Connection = session.connection
         self._by_identity: dict[tuple[bytes, int], JobPosition] = {each.identity: each for each in positions}
         self._pending = PendingNextJobs(self._received, partial(loop.soon, self._failed))
@@ -89,13 +79,13 @@ class NextJobsSender:
         return True
 
     def _received(self, partitions: list[PartitionJobs]) -> None:
-        session, owner = self.session, self._owner
+        session, fetcher = self.session, self._fetcher
         missing, session.requested = session.requested, 0
         session.acknowledging = self.is_in_flight = False
         if not partitions:
             session.next_jobs_from = self._loop.now + REFUSAL_BACKOFF_S
             self._end()
-            return owner.end_request(session)
+            return fetcher.end_request(session)
         if self._must_store:
             self._confirm()
         for each in self._positions:
@@ -103,15 +93,15 @@ class NextJobsSender:
         for identity, first, end, earlier_end, batches in partitions:
             if (position := self._by_identity.get(identity)) is not None:
                 missing -= end - first
-                owner.add_new_jobs(session, position, range(first, end), earlier_end, batches)
+                fetcher.add_new_jobs(session, position, range(first, end), earlier_end, batches)
         session.fetching, session.fetched_at, session.has_backlog = False, self._loop.now, missing <= 0
         if not self.is_handler_reading:
-            owner.end_request(session)
+            fetcher.end_request(session)
 
     def _confirm(self) -> None:
         for position in self._positions:
             if position.unstored and position.leader == self.session.leader:
-                self._owner.unconfirmed[position.identity].difference_update(position.unstored)
+                self._fetcher.unconfirmed[position.identity].difference_update(position.unstored)
                 position.unstored = []
 
     def abort(self) -> None:
@@ -122,7 +112,7 @@ class NextJobsSender:
 
     def _failed(self, error: ClientError) -> None:
         self._end()
-        self._owner.fail_session(self.session, error)
+        self._fetcher.fail_session(self.session, error)
 
     def _end(self) -> bool:
         """Leave the unconfirmed acknowledgements to another kind of request. Returns False."""

@@ -7,9 +7,14 @@ without jobs, the worker waits for all topics at once, as any other does.
 
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING
 
 from nebula.client.core.consuming.positions import ReadPosition
-from nebula.client.core.jobs.queue.scheduler import FIRST_FETCH_S, PATIENCE_S, JobSession, JobSlots, ScheduledFetcher
+from nebula.client.core.jobs.queue.scheduler import FIRST_FETCH_S, JobSlots
+from nebula.client.core.jobs.queue.session import PATIENCE_S, JobSession
+
+if TYPE_CHECKING:
+    from nebula.client.core.jobs.queue.fetcher import JobFetcher
 
 
 class OrderedSlots(JobSlots):
@@ -31,7 +36,7 @@ class OrderedSlots(JobSlots):
     def note_jobs(self) -> None:
         self._steps = None
 
-    def start_fetches(self, fetchers: Sequence[ScheduledFetcher], now: float, last_tries: int) -> None:
+    def start_fetches(self, fetchers: Sequence[JobFetcher], now: float, last_tries: int) -> None:
         (fetcher,) = fetchers
         if self._last_session is not None and self._last_session.requested and now < self._wait_until:
             return

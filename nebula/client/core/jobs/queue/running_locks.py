@@ -1,4 +1,4 @@
-"""Keeps the locks of a worker's running jobs. Leaders do not store locks, so the worker *reclaims* them.
+"""Keeps the locks of a worker's or a loop's running jobs. Leaders do not store locks, so the worker *reclaims* them.
 
 Rules:
 
@@ -12,18 +12,18 @@ Rules:
 4. Jobs that have not started are not reclaimed, because another worker may have run them meanwhile.
 """
 
-from collections.abc import Iterable
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING
 
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.jobs.job import SETTLED, TAKEN, WAITING
 from nebula.client.core.jobs.queue.acknowledgements import JobPosition, QueueJob, joined
-from nebula.client.core.jobs.queue.scheduler import PROBE_S, JobReceiver, JobSession
-from nebula.client.core.membership.coordinated_group import IdentifiedPartition
-from nebula.model import Offset, TopicPartition
+from nebula.client.core.jobs.queue.scheduler import PROBE_S
+from nebula.client.core.jobs.queue.session import JobSession
+from nebula.model import TopicPartition
 from nebula.wire import errors
 
 if TYPE_CHECKING:
+    from nebula.client.core.jobs.queue.fetcher import JobFetcher
     from nebula.wire import bodies
 
 LEADER_CHECK_S = 0.5
@@ -35,52 +35,41 @@ LATE_ACCEPT_S = 2.0
 RunningJobs = dict[JobPosition, list[QueueJob]]
 
 
-class LockOwner(Protocol):
-    """The fetcher of the jobs. `nebula.client.core.jobs.queue.fetcher.JobFetcher` explains the members."""
-
-    receiver: JobReceiver
-    positions: dict[TopicPartition, JobPosition]
-    active: dict[tuple[IdentifiedPartition, Offset], QueueJob]
-
-    @property
-    def unconfirmed(self) -> dict[IdentifiedPartition, set[Offset]]: ...
-    def is_locked(self, job: QueueJob, now: float) -> bool: ...
-    def settle(self, jobs: Iterable[QueueJob]) -> None: ...
-
-
 class RunningLocks:
     """Decides which jobs a fetcher reclaims and when, and applies the leaders' responses."""
 
-    def __init__(self, cluster: Cluster, owner: LockOwner) -> None:
-        self._metadata, self._loop, self._owner = cluster.metadata, cluster.loop, owner
+    def __init__(self, cluster: Cluster, fetcher: JobFetcher) -> None:
+        self._metadata, self._loop, self._fetcher = cluster.metadata, cluster.loop, fetcher
 
     def needed_positions(self) -> list[JobPosition]:
         """The partitions with jobs to reclaim or to accept. The worker follows their leaders, assigned or not."""
-        running, unconfirmed = self._running(), self._owner.unconfirmed
+        running, unconfirmed = self._running(), self._fetcher.unconfirmed
         return [
             each
-            for each in self._owner.positions.values()
+            for each in self._fetcher.positions.values()
             if (each in running or unconfirmed[each.identity]) and self._exists(each)
         ]
 
     def is_in_doubt(self, job: QueueJob, now: float) -> bool:
         """Whether a leader has yet to say who has a started job (rule 3). Any thread may call this."""
-        if job.has_lost_lock or self._owner.is_locked(job, now):
+        if job.has_lost_lock or self._fetcher.is_locked(job, now):
             return False
         return (position := self._position_of(job)) is not None and self._exists(position)
 
     def due(self, session: JobSession) -> RunningJobs:
         """The jobs to report to a session's leader now (rule 1)."""
-        now, owner, found = self._loop.now, self._owner, RunningJobs()
+        now, fetcher, found = self._loop.now, self._fetcher, RunningJobs()
         for position, jobs in self._running().items():
             if position.leader == session.leader and self._exists(position):
-                if due := [job for job in jobs if now - job.started_at >= SHORT_JOB_S or not owner.is_locked(job, now)]:
+                if due := [
+                    job for job in jobs if now - job.started_at >= SHORT_JOB_S or not fetcher.is_locked(job, now)
+                ]:
                     found[position] = due
         if found and not session.epoch:
             return found  # they are still due when the session is open
         session.reclaim_at = now + LEADER_CHECK_S
         if found and not session.reclaims:
-            if unlocked := [job for jobs in found.values() for job in jobs if not owner.is_locked(job, now)]:
+            if unlocked := [job for jobs in found.values() for job in jobs if not fetcher.is_locked(job, now)]:
                 self._loop.at(now + LATE_ACCEPT_S, self._lose_unlocked, unlocked)
             return {}
         return found
@@ -104,33 +93,37 @@ class RunningLocks:
             held = {at for each in row.get("held") or () for at in range(each["first_offset"], each["last_offset"] + 1)}
             kept = [job for job in jobs if job.record.offset in held]
             position.locked |= {job.record.offset: sent_at for job in kept}
-            self._owner.settle([job for job in kept if self._has_left(job)])  # it may have ended without a lock
+            self._fetcher.settle([job for job in kept if self._has_left(job)])  # it may have ended without a lock
             self._lose([job for job in jobs if job.record.offset not in held])
 
     def _has_left(self, job: QueueJob) -> bool:
         """Whether the fetcher has settled a job: it has ended, or has outlasted a stop."""
-        return job.has_lost_lock or self._owner.active.get((job.partition, job.record.offset)) is not job
+        return job.has_lost_lock or self._fetcher.active.get((job.partition, job.record.offset)) is not job
 
     def _lose_unlocked(self, jobs: list[QueueJob]) -> None:
-        self._lose([job for job in jobs if not self._owner.is_locked(job, self._loop.now)])
+        self._lose([job for job in jobs if not self._fetcher.is_locked(job, self._loop.now)])
 
     def _lose(self, jobs: list[QueueJob]) -> None:
-        lost = list(filter(_is_running, jobs))
-        for job in lost:
+        if lost := list(filter(_is_running, jobs)):
+            self.forget(lost)
+            self._fetcher.source.lose_locks(lost)
+
+    def forget(self, jobs: list[QueueJob]) -> None:
+        """Neither renew nor acknowledge the locks of these jobs."""
+        for job in jobs:
+            job.lose_lock()
             if (position := self._position_of(job)) is not None:
                 position.locked.pop(job.record.offset, None)
-        if lost:
-            self._owner.receiver.lose_locks(lost)
 
     def _running(self) -> RunningJobs:
         found = RunningJobs()
-        for job in filter(_is_running, self._owner.active.values()):
+        for job in filter(_is_running, self._fetcher.active.values()):
             if (position := self._position_of(job)) is not None:
                 found.setdefault(position, []).append(job)
         return found
 
     def _position_of(self, job: QueueJob) -> JobPosition | None:
-        position = self._owner.positions.get(TopicPartition(*job.record[:2]))
+        position = self._fetcher.positions.get(TopicPartition(*job.record[:2]))
         return position if position is not None and position.identity == job.partition else None
 
     def _exists(self, position: JobPosition) -> bool:

@@ -9,16 +9,15 @@ until the long jobs have ended, and then waits twice as long, up to `MAX_DRAIN_S
 import math
 from collections.abc import Callable, Sequence
 from operator import attrgetter
-from typing import Protocol
+from typing import TYPE_CHECKING
 
 from nebula.client.core.connections.cluster import Cluster
-from nebula.client.core.connections.connection import Connection
-from nebula.client.core.jobs.queue.acknowledgements import JobPosition, QueueJob
-from nebula.client.core.jobs.queue.session import ALONE, SKIPS_LAST_TRIES, WITH_OTHERS, LeaderSession
+from nebula.client.core.jobs.queue.acknowledgements import QueueJob
+from nebula.client.core.jobs.queue.session import ALONE, SKIPS_LAST_TRIES, WITH_OTHERS, JobSession
 from nebula.client.core.loop import Alarm
-from nebula.client.core.membership.coordinated_group import IdentifiedPartition
-from nebula.client.core.records.building import Message
-from nebula.model import Offset
+
+if TYPE_CHECKING:
+    from nebula.client.core.jobs.queue.fetcher import JobFetcher
 
 PROBE_S = 0.1
 """The maximum wait of a fetch while the worker has jobs, and the interval at which it then asks idle leaders."""
@@ -27,99 +26,9 @@ FIRST_FETCH_S = 0.5
 TURN_S = 0.02
 """Seconds for which a leader with a backlog gets all free handlers. One request then acknowledges and replaces all
 short jobs, whatever the number of leaders."""
-PATIENCE_S = 0.5
-"""Seconds after which a worker continues without a leader whose response is due."""
 DRAIN_S, MAX_DRAIN_S = 5.0, 300.0
 """The first and the highest limit on the wait for running jobs to end, before a job that must run alone."""
 _FETCHED_AT, _CLOSED = attrgetter("fetched_at"), attrgetter("closed")
-
-
-class JobReceiver(Protocol):
-    """The source for which a fetcher works. `nebula.client.core.jobs.queue.source.QueueSource` explains the members."""
-
-    slots: JobSlots
-    is_stopping: bool
-    is_delaying_requests: bool
-
-    @property
-    def ready(self) -> int: ...
-    @property
-    def is_starting(self) -> bool: ...
-    def collect(self) -> None: ...
-    def restrict(self, flags: int) -> None: ...
-    def lose_locks(self, jobs: list[QueueJob]) -> None: ...
-    def deliver(self, position: JobPosition, records: list[Message]) -> None: ...
-
-
-class ScheduledFetcher(Protocol):
-    """One queue of a worker. `nebula.client.core.jobs.queue.fetcher.JobFetcher` explains the members."""
-
-    receiver: JobReceiver
-    closed: bool
-    active: dict[tuple[IdentifiedPartition, Offset], QueueJob]
-    waiting: set[QueueJob]
-    sessions: list[JobSession]
-    readable: list[JobSession]
-
-    @property
-    def can_return_jobs(self) -> bool: ...
-    @property
-    def requested(self) -> int: ...
-    @property
-    def is_idle(self) -> bool: ...
-    def send_before_fetch(self) -> None: ...
-    def fetch(self, session: JobSession, jobs: int, wait_s: float, last_tries: int) -> None: ...
-    def send_after_fetch(self) -> None: ...
-
-
-class JobSession(LeaderSession):
-    """A worker's requests to one leader."""
-
-    def __init__(self, fetcher: ScheduledFetcher, leader: int) -> None:
-        super().__init__()
-        self.fetcher = fetcher
-        self.leader = leader
-        self.assigned: list[JobPosition] = []
-        """The member's partitions that the leader leads."""
-        self.positions: list[JobPosition] = []
-        """The positions that the next fetch is for."""
-        self.requested = 0
-        """The jobs that the fetch in flight may bring."""
-        self.had_jobs: bool | None = None
-        """Whether the last fetch has brought jobs; None if that is not known."""
-        self.has_backlog = False
-        """Whether the last fetch has brought as many jobs as it asked for, after another fetch with jobs."""
-        self.has_last_try = False
-        """Whether the last fetch has brought a job that must run alone."""
-        self.acknowledging = False
-        """Whether the request in flight has acknowledgements."""
-        self.fetched_at = self.renewed_at = self.asked_at = self.accepted_late_at = -math.inf
-        self.is_watching = False
-        """Whether the last fetch only waits for a job to arrive, and has reserved no capacity."""
-        self.due_at = 0.0
-        """When the leader must have responded to the last fetch."""
-        self.next_jobs_from = -math.inf
-        """When a fetch may ask for NextJobs again, after the leader has refused one."""
-        self.reclaims = False
-        """Whether the leader lets the worker reclaim running jobs."""
-        self.reclaim_at = -math.inf
-        """When the running jobs are reported to the leader next."""
-        self.lingering: Connection | None = None
-        """The connection whose socket stays open, because the leader would end the worker's locks with it."""
-
-    def keep_open(self, connection: Connection | None) -> None:
-        """Replace the connection that lingers."""
-        if self.lingering is not None:
-            self.lingering.stop_lingering()
-        self.lingering = connection
-        if connection is not None:
-            connection.linger()
-
-    def reserved(self, now: float) -> int:
-        """The handlers that are kept free for the fetch in flight."""
-        if self.requested and self.fetcher.can_return_jobs and (self.is_watching or now >= self.due_at + PATIENCE_S):
-            return 0
-        return self.requested
 
 
 class JobSlots:
@@ -138,14 +47,14 @@ class JobSlots:
         self._turn: JobSession | None = None
         self._turn_until = 0.0
 
-    def free(self, fetchers: Sequence[ScheduledFetcher]) -> int:
+    def free(self, fetchers: Sequence[JobFetcher]) -> int:
         """How many more jobs the worker could take from these fetchers, which are all that it has."""
         return self.capacity()
 
     def note_jobs(self) -> None:
         """Record that a fetch has brought jobs."""
 
-    def start_fetches(self, fetchers: Sequence[ScheduledFetcher], now: float, last_tries: int) -> None:
+    def start_fetches(self, fetchers: Sequence[JobFetcher], now: float, last_tries: int) -> None:
         """Divide the free handlers among the leaders that had jobs, and wait for one job at each other leader.
 
         Those waits reserve no handler, so an idle worker waits at all leaders, and returns a job that it cannot start.
@@ -182,7 +91,7 @@ class JobSlots:
             self._turn, self._turn_until = next((each for each in sessions if not each.fetching), None), now + TURN_S
         return [self._turn] if self._turn is not None and self._turn.has_backlog else sessions
 
-    def reserved(self, fetchers: Sequence[ScheduledFetcher], now: float) -> int:
+    def reserved(self, fetchers: Sequence[JobFetcher], now: float) -> int:
         """The handlers that are kept free for the fetches in flight."""
         return sum([each.reserved(now) for fetcher in fetchers for each in fetcher.sessions])
 
@@ -193,7 +102,7 @@ class JobScheduler:
     def __init__(self, cluster: Cluster) -> None:
         self._cluster = cluster
         self._loop = cluster.loop
-        self.workers: dict[JobSlots, list[ScheduledFetcher]] = {}
+        self.workers: dict[JobSlots, list[JobFetcher]] = {}
         self._is_pump_scheduled = False
         self._alarm = Alarm(self._loop, self.pump_soon)
         self._alone: JobSession | None = None
@@ -232,7 +141,7 @@ class JobScheduler:
             if fetcher.active or not (fetcher.is_idle and fetcher.requested):
                 self._alarm.by(self._loop.now + PROBE_S)
 
-    def _last_tries(self, fetchers: Sequence[ScheduledFetcher]) -> int:
+    def _last_tries(self, fetchers: Sequence[JobFetcher]) -> int:
         """How the next fetches treat jobs that run alone; 0 if there must be no fetch, because one waits or runs."""
         if (alone := self._alone) is not None and not alone.fetcher.closed:
             if alone.requested or (alone.has_last_try and len(alone.fetcher.active) > len(alone.fetcher.waiting)):
@@ -249,7 +158,7 @@ class JobScheduler:
         self._drain_until = math.inf
         return WITH_OTHERS
 
-    def _drain(self, fetchers: Sequence[ScheduledFetcher], session: JobSession) -> None:
+    def _drain(self, fetchers: Sequence[JobFetcher], session: JobSession) -> None:
         """Take the session's job that must run alone if no other is left. Until then, keep asking whether another
         worker has taken it. That fetch is for no jobs, or the leader's other partitions would keep the worker busy.
         """
@@ -264,5 +173,5 @@ class JobScheduler:
             session.fetcher.fetch(session, 0, 0.0, WITH_OTHERS)
 
 
-def _jobs_of(fetchers: Sequence[ScheduledFetcher]) -> set[QueueJob]:
+def _jobs_of(fetchers: Sequence[JobFetcher]) -> set[QueueJob]:
     return {job for each in fetchers for job in each.active.values()}

@@ -19,14 +19,14 @@ from nebula.client.core.jobs.job import (
 )
 from nebula.client.core.jobs.policy import QueueLimits, WaitingPlace, choose_wait
 from nebula.client.core.jobs.queue.acknowledgements import JobPosition, QueueJob
-from nebula.client.core.jobs.queue.fetcher import JobConsumer
+from nebula.client.core.jobs.queue.member import ShareGroupConsumer
 from nebula.client.core.jobs.queue.next_jobs import NextJobsSender
 from nebula.client.core.jobs.queue.order import OrderedSlots
 from nebula.client.core.jobs.queue.pausing import HandlerPause
 from nebula.client.core.jobs.queue.prefetch import PrefetchWindow
 from nebula.client.core.jobs.queue.retry_topic import RetryTopic
 from nebula.client.core.jobs.queue.scheduler import PROBE_S, JobScheduler, JobSlots
-from nebula.client.core.jobs.source import BUSY_TICK_S, RANK_STEP, BufferedSource, SourceOptions
+from nebula.client.core.jobs.source import BUSY_TICK_S, RANK_STEP, JobSource, SourceOptions
 from nebula.client.core.loop import Promise
 from nebula.client.core.membership.coordinated_group import IdentifiedPartition
 from nebula.client.core.producing.producer import Publisher
@@ -51,21 +51,21 @@ MAX_WAITING = 1000
 _OUTCOME = attrgetter("outcome")
 
 
-class QueueSource(BufferedSource[IdentifiedPartition]):
+class QueueSource(JobSource[IdentifiedPartition]):
     """The jobs of a share group's member."""
 
-    consumer: JobConsumer
+    consumer: ShareGroupConsumer
 
     def __init__(
         self,
         cluster: Cluster,
-        consumer: JobConsumer,
+        consumer: ShareGroupConsumer,
         options: SourceOptions,
         scheduler: JobScheduler,
         publisher: Publisher,
     ) -> None:
         super().__init__(cluster, consumer, options)
-        self.fetcher = consumer.jobs
+        self.fetcher = consumer.fetcher
         self.slots = options.slots or (
             JobSlots(self._capacity) if options.ranks is None else OrderedSlots(self._capacity, options.ranks)
         )
@@ -85,9 +85,11 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
         """Called with the jobs of each fetch."""
         if options.must_stop is None and options.idle_timeout is None:
             self._idle_tick_s = QUIET_TICK_S
-        # Celery has slots of its own. It may acknowledge a task before running it, which must be stored at once.
+        # Loops and Celery have slots of their own. Their programs can acknowledge a job, which must be stored at once.
         self.fetcher.uses_next_jobs = type(self.slots) is JobSlots and not cluster.settings.sync_each_job
         self.fetcher.attach(self, scheduler)
+        if consumer.checks_dead_letters_at_start:
+            self.fetcher.dead_letters.check_soon()
         self._retry_topic = RetryTopic(cluster, publisher, consumer, options.clock_ahead_ms)
         if options.rules is not None:
             self.fetcher.tolerate = self._retry_topic.tolerate
@@ -226,7 +228,7 @@ class QueueSource(BufferedSource[IdentifiedPartition]):
 
     def _fill(self) -> bool:
         fetcher, now = self.fetcher, self._loop.now
-        self.consumer.raise_errors()
+        self.consumer.tick()
         if self._window is not None:
             self._window.drop_overdue(fetcher.active.values(), now)
             self.collect()
