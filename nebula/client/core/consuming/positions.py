@@ -98,7 +98,6 @@ class ReadPosition:
         "tries",
         "unconfirmed",
     )  # fmt: skip
-    record_class = Message
 
     def __init__(self, tp: TopicPartition, start: Start, lock: HostLock) -> None:
         self.tp = tp
@@ -315,7 +314,7 @@ class ReadPosition:
 
     def _decode(self, chunk: Chunk) -> None:
         try:
-            self._records = read(chunk.data, self.taken, self.tp, chunk.aborted, self.record_class)
+            self._records = read(chunk.data, self.taken, self.tp, chunk.aborted)
         except InvalidBatch as error:
             self._is_undecodable = True
             raise CorruptRecords(f"{self.tp} before offset {chunk.end}: {error}") from error
