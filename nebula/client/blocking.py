@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
@@ -14,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Self, Unpack
 
 from nebula.client.base import BaseClient
 from nebula.client.base_records import BaseRecords
-from nebula.client.checked_calls import Blocks, adapted, at_once, immediate, raised_by, refuse_await
+from nebula.client.checked_calls import Blocks, adapted, at_once, immediate, raised_by
 from nebula.client.core.arguments import REQUIRED
 from nebula.client.core.producing.batches import MAX_RECORD, Published, outgoing
 from nebula.client.core.producing.outputs import SCOPE, register
@@ -120,7 +119,6 @@ def _appending_to_inbox(general: Callable[..., Any]) -> Callable[..., Any]:
         except AttributeError, LookupError, TypeError:  # no inbox, a new or an invalid topic, or no submitted call
             is_open = False
         if not is_open or extra or value is REQUIRED or (more and not RECORD_OPTIONS.issuperset(more)):
-            refuse_await(self, "publish_later", sys._getframe(1))
             try:
                 future = general(self, *(() if topic is REQUIRED else (topic, key, value)), *extra, **more)
             except (ClientError, KeyboardInterrupt) as error:

@@ -7,7 +7,6 @@ call.
 
 import inspect
 import re
-import sys
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from dataclasses import fields
@@ -15,8 +14,7 @@ from datetime import timedelta
 from functools import partial, update_wrapper, wraps
 from importlib import import_module
 from itertools import chain, repeat
-from opcode import opmap, opname
-from types import FrameType, FunctionType
+from types import FunctionType
 from typing import TYPE_CHECKING, Any, Concatenate, Literal, Protocol, cast, overload
 
 from nebula.client.core.arguments import REQUIRED, suggest_argument
@@ -292,8 +290,6 @@ def checked_call[F: Callable[..., Any]](method: F, run: Callable[[Any], Any] | N
 
     @wraps(method)
     def call(self: Any, /, *args: Any, **kwargs: Any) -> Any:
-        if run is at_once:
-            refuse_await(self, method.__name__, sys._getframe(1))
         try:
             result = method(self, *(arguments(args, kwargs) if arguments and (args or kwargs) else args), **kwargs)
             return result if run is None else run(result)
@@ -305,17 +301,6 @@ def checked_call[F: Callable[..., Any]](method: F, run: Callable[[Any], Any] | N
             raise TypeError(f"{mismatch}; {_suggest_call(method, kwargs)}") from None
 
     return cast(F, call)
-
-
-def refuse_await(owner: object, name: str, caller: FrameType) -> None:
-    """Raise a TypeError if the caller awaits its call of a blocking method.
-    Python itself would raise the error only after a record has been published."""
-    if not caller.f_code.co_flags & inspect.CO_COROUTINE:
-        return
-    next_opcodes = caller.f_code.co_code[caller.f_lasti + 2 : caller.f_lasti + 32 : 2]
-    if next((each for each in next_opcodes if opname[each] != "CACHE"), None) == opmap["GET_AWAITABLE"]:
-        hint = "; the asyncio client is nebula.client.aio.Client" if isinstance(owner, Blocks) else ""
-        raise TypeError(f"{name} returns its result without `await`{hint}")
 
 
 def _suggest_call(method: Callable[..., Any], kwargs: Mapping[str, Any]) -> str:

@@ -165,22 +165,14 @@ class MistakeTests(SynchronousTestCase):
         )
         self.assertTrue(error.retriable)
 
-    def test_with_and_without_await(self) -> None:
-        """If this failed, a user who mixes up the clients would get Python's own words,
-        and only after a record was published."""
+    def test_for_without_async(self) -> None:
+        """If this failed, a user who mixes up the clients would not be told how to iterate."""
 
-        async def check_mistakes(blocking: Any, awaited: Any) -> None:
-            with self.assertRaisesRegex(
-                TypeError, "publish returns its result without `await`; .* nebula.client.aio.Client"
-            ):
-                await blocking.publish("a", "k", "v")
-            with self.assertRaisesRegex(TypeError, "consume returns its result without `await`"):
-                await awaited.consume("a")
+        async def iterate(client: Any) -> None:
             with self.assertRaisesRegex(TypeError, "records with `async for`"):
-                list(awaited.consume("a"))
+                list(client.consume("a"))
 
-        with NebulaClient(NOBODY) as client:
-            asyncio.run(check_mistakes(client, aio.Client(NOBODY)))
+        asyncio.run(iterate(aio.Client(NOBODY)))
 
     def test_a_short_traceback(self) -> None:
         """If this failed, a newcomer would look for their own line among fifty of the library's."""
