@@ -302,27 +302,17 @@ class Contract:
             self.assertEqual(await got(client.resend_jobs("g", all=True)), ({}, 0))
 
     @program
-    async def test_dead_letters_hooks(self: Any) -> None:
-        """If this failed, a subclass's `publish` would not see dead letters or would encode them again, or
-        `dead_letters` could not decorate a handler.
-        """
+    async def test_dead_letters_as_a_decorator(self: Any) -> None:
+        """If this failed, `dead_letters` could not decorate a handler."""
         self.other.publish("out", "k", "no JSON")
         [record] = self.other.consume("out", until_end=True)
-        topics = []
 
         async def handle() -> None:
             record.json()
 
         async with self.client() as client:
-            publish = client.publish
-
-            def encode(topic, key, value, **options):
-                topics.append(topic)
-                return publish(f"tenant.{topic}", key, value.hex(), **options)
-
-            self.patch(client, "publish", encode)
             await got(client.dead_letters(record)(record.json if isinstance(client, NebulaClient) else handle)())
-        self.assertEqual((topics, self.stored("tenant.out-dead")), (["out-dead"], ["no JSON"]))
+        self.assertEqual(self.stored("out-dead"), ["no JSON"])
 
     @in_tier("gate")
     @program

@@ -1,8 +1,6 @@
 """Dead letters: one bad record must not hold up a partition, and no good one may be set aside."""
 
 import asyncio
-import contextlib
-import json
 import sqlite3
 import threading
 from datetime import timedelta
@@ -13,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Resent, Retry
 from nebula.client.aio import Client
-from nebula.errors.client import ClientError, ConnectionRefused, InvalidArgument, RecordTooLarge
+from nebula.errors.client import ConnectionRefused, InvalidArgument, RecordTooLarge
 from nebula.model import TopicPartition
 from nebula.testing import Broker
 from nebula.testing.processes import eventually
@@ -154,41 +152,20 @@ class LetterTests(SynchronousTestCase):
         (letter,) = self.client.consume("small", until_end=True)
         self.assertEqual(letter.headers[-1][0], "dead.error")
 
-    def test_subclasses(self) -> None:
-        """If this failed, a subclass's `publish` could lose, change or repeat a dead letter, or not add a header."""
-        record, publish = next(self.client.consume("orders")), self.client.publish
+    def test_overridden_publish(self) -> None:
+        """If this failed, a subclass's `publish` could lose a dead letter, or encode it a second time."""
+        record = next(self.client.consume("orders"))
+        self.patch(self.client, "publish", lambda *arguments, **options: None)
+        with self.client.dead_letters(record):
+            raise ValueError
+        self.assertEqual([each.value for each in self.client.consume("orders-dead", until_end=True)], [record.value])
 
-        def hide_errors(*arguments, **options):
-            with contextlib.suppress(ClientError):
-                publish(*arguments, **options)
-
-        def add_header(topic, key, value, headers):
-            return publish(topic, key, value.hex(), headers={**dict(headers), "by": "ada"})
-
-        def encode_json(topic, key, value, **options):
-            return publish(topic, key, json.dumps(value), **options)
-
-        for override in (add_header, encode_json, lambda topic, event: None, lambda **letter: None, hide_errors):
-            self.patch(self.client, "publish", override)
-            with self.client.dead_letters(record):
-                raise ValueError
-        letters = [
-            (message.value, dict(message.headers).get("by"))
-            for message in self.client.consume("orders-dead", until_end=True)
-        ]
-        self.assertEqual(letters, [(record.value, b"ada"), *[(record.value, None)] * 4])
+    def test_topic_that_refuses_every_form(self) -> None:
+        """If this failed, a record would count as processed without its dead letter."""
+        record = next(self.client.consume("orders"))
         self.client.create_topic("tiny", 1, configs={"max.message.bytes": 100})
         with self.assertRaises(RecordTooLarge), self.client.dead_letters(record, "tiny"):
             raise ValueError
-
-    def test_subclass_that_changes_topics(self) -> None:
-        """If this failed, a subclass could not redirect letters as in 0.4.0, or would add its prefix a second time."""
-        record, publish = next(self.client.consume("orders")), self.client.publish
-        self.patch(self.client, "publish", lambda topic, **letter: publish(f"ord{topic}", **letter))
-        for topic in (None, "inary"):
-            with self.client.dead_letters(record, topic):
-                raise ValueError
-        self.assertEqual(self.client.topics(), ["orders", "orders-dead", "ordinary"])
 
     @in_tier("gate")
     def test_no_space_in_a_transaction(self) -> None:

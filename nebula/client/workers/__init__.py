@@ -8,5 +8,4 @@ Like `nebula.client.base`, this is written once for all three clients. A job pas
 - `direct`: lets a lone handler fetch its next job itself.
 - `superseded`: the occurrences of recurring schedules that a worker skips.
 - `letters`: publishes dead letters.
-- `letter_hook`: shows them to a subclass that overrides the publish method.
 """
