@@ -36,7 +36,7 @@ def decoded_records(
     """
     from nebula.errors import ClientError
 
-    warned: set[str] = set()
+    warned: set[object] = set()
     user = credentials().get("user")
 
     def read(offset: int) -> Iterator[Message]:
@@ -67,8 +67,8 @@ def decoded_records(
             if framed is not None and part == "value" and "unseen" in warned and user:
                 raise UndecodableValue(UNSEEN.format(user=user))
         except (UndecodableValue, RegistryRefusal, ClientError, RecursionError) as error:
-            if type(error).__name__ not in warned:
-                warned.add(type(error).__name__)
+            if type(error) not in warned:
+                warned.add(type(error))
                 click.echo(
                     f"the {part} at offset {record.offset} could not be decoded: {printable(error)}. "
                     "It is printed as stored, and so are later ones without another notice",

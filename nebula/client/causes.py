@@ -1,6 +1,8 @@
 """Maps errors of the operating system and of TLS to the client's exceptions, for all three clients."""
 
 import errno
+import socket
+import sys
 
 from nebula.client.core.connections.network import Address
 from nebula.errors.client import (
@@ -28,11 +30,11 @@ def cause(error: BaseException, address: Address, handshake: bool = False) -> Cl
     """The client's error for a failed or broken connection; `handshake` is true during the TLS handshake."""
     if isinstance(error, ClientError):
         return error
-    class_names = {kind.__name__ for kind in type(error).__mro__}
     error_number = getattr(error, "errno", None)
-    if "gaierror" in class_names:
+    if isinstance(error, socket.gaierror):
         return NameNotResolved(f"{address.host!r} could not be resolved")
-    if "SSLCertVerificationError" in class_names or "VerificationError" in class_names:
+    ssl = sys.modules.get("ssl")  # programs without TLS do not import it
+    if ssl is not None and isinstance(error, ssl.SSLCertVerificationError):
         return CertificateRefused(f"{address}: {getattr(error, 'verify_message', '') or error}")
     if "certificate" in str(error).lower():
         return CertificateRefused(f"{address}: {error}")
@@ -40,7 +42,7 @@ def cause(error: BaseException, address: Address, handshake: bool = False) -> Cl
         return PlainTextExpected(f"{address} did not complete the TLS handshake ({error or type(error).__name__})")
     if error_number == errno.ECONNREFUSED:
         return ConnectionRefused(f"nothing is listening on {address}")
-    if error_number == errno.ETIMEDOUT or "TimeoutError" in class_names:
+    if error_number == errno.ETIMEDOUT or isinstance(error, TimeoutError):
         return ConnectTimeout(f"{address} did not respond")
     if error_number in UNREACHABLE_ERRNOS:
         return Unreachable(f"{address}: {error}")

@@ -5,6 +5,7 @@ expects. For anything else, the core adopts the request (`Connection.adopt`), an
 """
 
 import socket
+import sys
 import weakref
 from contextlib import suppress
 
@@ -17,7 +18,11 @@ MAX_READ_BYTES = 32 << 10
 
 def would_block(error: OSError) -> bool:
     """Whether an error only says that a socket is not ready. Programs without TLS do not import `ssl` for this."""
-    return isinstance(error, BlockingIOError) or type(error).__name__ in ("SSLWantReadError", "SSLWantWriteError")
+    if isinstance(error, BlockingIOError):
+        return True
+    return (ssl := sys.modules.get("ssl")) is not None and isinstance(
+        error, ssl.SSLWantReadError | ssl.SSLWantWriteError
+    )
 
 
 def can_lend() -> bool:

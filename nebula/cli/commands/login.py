@@ -108,7 +108,7 @@ def _connection_problem(secrets: tuple[Secret, ...], brokers: BrokerList, ca: st
         if isinstance(problem, NoNodeAvailable)
         else [problem]
     )
-    refusal = next((each for each in causes if type(each).__name__ in PERMANENT), None)
+    refusal = next((each for each in causes if isinstance(each, PERMANENT)), None)
     if isinstance(refusal, CertificateRefused) and not ca:
         raise click.ClickException(
             f"nothing was saved: {refusal.text}. The nodes' certificates were not derived from this secret. "

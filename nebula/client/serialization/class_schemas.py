@@ -66,7 +66,7 @@ def members_of(hint: Any, kind: str | None) -> list[ValueForm]:
 
 
 def _is_root_model(form: ValueForm) -> bool:
-    return any(each.__name__ == "RootModel" for each in form.cls.__mro__)
+    return getattr(form.cls, "__pydantic_root_model__", False)
 
 
 def union_writer(writers: Mapping[type, Callable[[Any], bytes]], adds_name: bool) -> Callable[[Any], bytes]:

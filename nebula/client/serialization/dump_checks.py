@@ -22,7 +22,6 @@ from nebula.client.serialization.pydantic_models import CACHED_CLASSES
 from nebula.client.serialization.text_forms import as_text
 
 MASK = "**********"
-ROOT_MODEL = "pydantic.root_model", "RootModel"
 NUMBERS = frozenset((int, float, bool))
 ARRAYS = list, tuple
 PLAIN_TYPES = *NUMBERS, str, NoneType, Decimal, UUID, date, datetime
@@ -108,7 +107,7 @@ class Layout:
     """The fields that a dataclass or model writes."""
 
     def __init__(self, cls: Any, written: dict[str, Any]) -> None:
-        self.is_root = any((each.__module__, each.__name__) == ROOT_MODEL for each in cls.__mro__)
+        self.is_root = getattr(cls, "__pydantic_root_model__", False)
         """Whether the class is a `RootModel`, which is stored as its root value."""
         self.attributes = {name: name for name in written} | {
             getattr(each, "serialization_alias", None) or getattr(each, "alias", None) or name: name

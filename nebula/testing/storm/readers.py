@@ -60,7 +60,8 @@ class Reading(Thread):
                 self._read_for_a_while(topic, kind, self._rng.choice(READ_DURATIONS_S))
             except Exception as error:
                 # A connection fails while its node is restarted.
-                if topic.ended is None and type(error).__name__ != "KafkaConnectionError":
+                kafka = sys.modules.get("kafka.errors")
+                if topic.ended is None and not (kafka and isinstance(error, kafka.KafkaConnectionError)):
                     self.failed[f"{kind}{' in a group' * self._grouped}: {type(error).__name__}: {error}"] += 1
 
     def end(self, seconds: float = END_S) -> str:

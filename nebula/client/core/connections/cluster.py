@@ -12,16 +12,22 @@ from nebula.client.core.connections.network import Address, Environment, Network
 from nebula.client.core.loop import Loop, LoopTimer, Promise
 from nebula.client.core.settings import Settings
 from nebula.errors.client import (
+    AuthenticationDisabled,
     AuthenticationFailed,
+    AuthenticationRequired,
     CancelledByCaller,
+    CertificateRefused,
     ClientClosed,
     ClientError,
     ConnectError,
     ControllerUnavailable,
+    HTTPPort,
     NodeSilent,
     NoNodeAvailable,
     NoSuchTopic,
+    PlainTextExpected,
     TimedOut,
+    TLSExpected,
     from_kafka,
 )
 from nebula.errors.permissions import denial_message
@@ -57,16 +63,14 @@ AUTHORIZATION_ERRORS = frozenset((
     TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
 ))  # fmt: skip
 """The error codes of authorization failures."""
-PERMANENT = frozenset(
-    {
-        "TLSExpected",
-        "PlainTextExpected",
-        "CertificateRefused",
-        "HTTPPort",
-        "AuthenticationFailed",
-        "AuthenticationRequired",
-        "AuthenticationDisabled",
-    }
+PERMANENT = (
+    TLSExpected,
+    PlainTextExpected,
+    CertificateRefused,
+    HTTPPort,
+    AuthenticationFailed,
+    AuthenticationRequired,
+    AuthenticationDisabled,
 )
 """Errors that a retry cannot fix. If they are the only reason why no node can be reached, a call fails at once."""
 
@@ -297,7 +301,9 @@ class Cluster:
             (kind,) = kinds
             return kind(_merge_error_texts(causes)) if issubclass(kind, ConnectError) else next(iter(causes.values()))
         listed = "; ".join(f"{type(error).__name__}: {error.text or error.what}" for error in causes.values())
-        return NoNodeAvailable(f"no node could be reached ({listed or 'no time was left'})")
+        unavailable = NoNodeAvailable(f"no node could be reached ({listed or 'no time was left'})")
+        unavailable._causes = tuple(causes.values())
+        return unavailable
 
     def timeout(self, deadline: float) -> float:
         """The timeout of one request in a call with `deadline`."""
@@ -315,7 +321,7 @@ class Cluster:
             try:
                 return await attempt()
             except ClientError as failed:
-                if not failed.retriable or type(failed).__name__ in PERMANENT:
+                if not failed.retriable or isinstance(failed, PERMANENT):
                     raise
                 pause = backoff.next()
                 limit = deadline

@@ -8,7 +8,7 @@ from nebula.client.core.connections.apis import ApiKey, Body
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.connections.connection import Connection
 from nebula.client.core.connections.network import Address
-from nebula.errors.client import ClientError, ConnectionRefused, from_kafka
+from nebula.errors.client import ClientError, ConnectionRefused, NotCoordinator, from_kafka
 from nebula.model import TopicPartition
 from nebula.wire.errors import POLICY_VIOLATION, TOPIC_AUTHORIZATION_FAILED, UNKNOWN_MEMBER_ID
 
@@ -141,7 +141,7 @@ class Coordinator:
         if code == TOPIC_AUTHORIZATION_FAILED:
             raise self.cluster.refusal(code, text, "READ", "TOPIC", topic) if topic else from_kafka(code, text)
         error = self.cluster.refusal(code, text, self.kind.operation, self.kind.resource, self.group)
-        if type(error).__name__ == "NotCoordinator":
+        if isinstance(error, NotCoordinator):
             self.forget()
         raise error
 

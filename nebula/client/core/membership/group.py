@@ -25,6 +25,7 @@ from nebula.errors.client import (
     ClientClosed,
     ClientError,
     CommitFailed,
+    FencedMember,
     MaxPollIntervalExceeded,
     TransactionAborted,
 )
@@ -189,7 +190,7 @@ class GroupConsumer(Consumer):
         if is_lost(failed):
             self._lose()
             self.membership.forget()
-            if type(failed).__name__ == "FencedMember":
+            if isinstance(failed, FencedMember):
                 self.fail(failed)
                 await self._loop.sleep(self._cluster.settings.session_timeout)
             await self._loop.sleep(self._backoff.next())
@@ -439,7 +440,7 @@ class GroupConsumer(Consumer):
             try:
                 await self._commit(commits, self._loop.now + timeout)
             except ClientError as error:
-                if type(error).__name__ in ("ClientClosed", "CancelledByCaller"):
+                if isinstance(error, ClientClosed | CancelledByCaller):
                     raise
 
     async def _commit_last(self, timeout: float) -> None:
