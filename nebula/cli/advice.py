@@ -1,17 +1,14 @@
 """Makes the commands that a command advises act on the same cluster, by adding -b to them.
 
 Nodes, the error table and the commands all write advice, and none of them knows how the user has chosen the cluster.
-So -b is added on the way out: to all text on standard error, and by `with_cluster` to advice on standard output. Data,
-such as records, never passes through here.
+So a command passes each text that may have advice to `advise`, or to `with_cluster` for standard output. Other texts,
+and data such as records, never pass through here.
 """
 
-import io
 import re
 import shlex
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TextIO, cast
 
 import click
 from click.core import ParameterSource
@@ -31,35 +28,6 @@ OTHER_CLUSTER = ("login", "log")
 FOR_ADMINISTRATORS = ("nebula acl add", "`nebula acl check USER")
 """The commands in a refusal. An administrator runs them, so they must not name the context of the refused user."""
 NAMES_CLUSTER = re.compile(r" (-b|--brokers|--help)\b")
-DRY_RUN = "add --yes"
-"""The words with which every dry run ends."""
-
-
-class AdviceStream(io.TextIOBase):
-    """Standard error, with `with_cluster` applied. It has no `buffer`, because click would write there instead."""
-
-    def __init__(self, stream: TextIO) -> None:
-        self.stream = stream
-        self.has_dry_run = False
-
-    def write(self, text: str) -> int:
-        self.has_dry_run |= DRY_RUN in text
-        self.stream.write(with_cluster(text))
-        return len(text)
-
-    def flush(self) -> None:
-        if not self.stream.closed:
-            self.stream.flush()
-
-    def isatty(self) -> bool:
-        return self.stream.isatty()
-
-    def fileno(self) -> int:
-        return self.stream.fileno()
-
-    @property
-    def encoding(self) -> str:  # type: ignore[override]
-        return self.stream.encoding or "utf-8"
 
 
 class Invocation:
@@ -69,7 +37,7 @@ class Invocation:
         self.context: click.Context | None = None
         self.given = ""
         """The text of -b or NEBULA_BROKERS."""
-        self.stderr: AdviceStream | None = None
+        self.is_dry_run = False
         self.verbatim: set[str] = set()
         """Texts of users that look like advice."""
 
@@ -112,23 +80,26 @@ def invocation() -> Iterator[None]:
         yield
     finally:
         _running.remove(current)
-        if current.stderr is not None and sys.stderr is cast(TextIO, current.stderr):
-            sys.stderr = current.stderr.stream
 
 
 def note_cluster(context: click.Context, given: str) -> None:
     """Record a command's cluster. `given` is the text of -b or NEBULA_BROKERS; empty for the default."""
     for current in _running[-1:]:
         current.context, current.given = context, given
-        if current.stderr is None:
-            current.stderr = AdviceStream(sys.stderr)
-            sys.stderr = cast(TextIO, current.stderr)
+
+
+def advise(text: str, is_dry_run: bool = False) -> None:
+    """Print a text that may advise commands to standard error. A dry run then ends with the name of its cluster."""
+    click.echo(with_cluster(text), err=True)
+    if is_dry_run:
+        for current in _running[-1:]:
+            current.is_dry_run = True
 
 
 def print_cluster(only_after_dry_run: bool = False) -> None:
     """Name the cluster that the command would change."""
     for current in _running[-1:]:
-        if current.stderr is not None and (current.stderr.has_dry_run or not only_after_dry_run):
+        if current.context is not None and (current.is_dry_run or not only_after_dry_run):
             click.echo(f"cluster: {current.cluster()}", err=True)
 
 

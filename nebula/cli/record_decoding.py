@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from nebula.cli.advice import advise
 from nebula.cli.cluster import credentials
 from nebula.cli.output import printable
 from nebula.cli.record_format import DecodedBytes
@@ -69,10 +70,9 @@ def decoded_records(
         except (UndecodableValue, RegistryRefusal, ClientError, RecursionError) as error:
             if type(error) not in warned:
                 warned.add(type(error))
-                click.echo(
+                advise(
                     f"the {part} at offset {record.offset} could not be decoded: {printable(error)}. "
-                    "It is printed as stored, and so are later ones without another notice",
-                    err=True,
+                    "It is printed as stored, and so are later ones without another notice"
                 )
         return data
 

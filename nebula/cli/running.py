@@ -49,10 +49,10 @@ def _run(command: click.Command, arguments: Sequence[str]) -> int:
         without_arguments.show()
         return USAGE
     except click.ClickException as error:
-        click.echo(_error_message(error), err=True)
+        advice.advise(_error_message(error))
         return error.exit_code
     except OperationFailed as failed:
-        click.echo(_error_message(click.ClickException(str(failed))), err=True)
+        advice.advise(_error_message(click.ClickException(str(failed))))
         return FAILED
     except BrokenPipeError:
         # The reader has closed the pipe, as in `nebula ... | head`.
@@ -61,7 +61,7 @@ def _run(command: click.Command, arguments: Sequence[str]) -> int:
     except NebulaError as error:
         if isinstance(error.__cause__, UnicodeEncodeError):
             return _not_utf8(error.__cause__)
-        click.echo("\n".join(map(printable, f"nebula: {format_error(error)}".split("\n"))), err=True)
+        advice.advise("\n".join(map(printable, f"nebula: {format_error(error)}".split("\n"))))
         return UNREACHABLE if isinstance(error, ConnectError | TimedOut) else FAILED
     except UnicodeEncodeError as error:
         return _not_utf8(error)

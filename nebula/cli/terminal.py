@@ -6,6 +6,7 @@ from contextlib import AbstractContextManager
 
 import click
 
+from nebula.cli.advice import advise
 from nebula.cli.output import note_if_slow, printable, progress
 from nebula.errors.client import ClientError
 from nebula.operations.feedback import Feedback
@@ -15,7 +16,7 @@ class TerminalFeedback(Feedback):
     """The feedback of the `nebula` command."""
 
     def note(self, text: str) -> None:
-        click.echo(text, err=True)
+        advise(text)
 
     def note_left_out(self, subject: str, error: ClientError) -> None:
         """Print the reason once per command, although a command may repeat its requests."""

@@ -1,8 +1,8 @@
 """Advice names the cluster that it is about, and deletes nothing when it is pasted."""
 
+import ast
 import os
 import re
-import sys
 
 from nebula.cli import context_files
 from nebula.cli.advice import verbatim
@@ -21,6 +21,8 @@ DELETING = (
 """The one advice with `group reset --queue` creates a queue."""
 NOT_ADVICE = ("examples.py", "group_resets.py", "node_actions.py")
 """The examples of --help, and the commands that equal what the user has confirmed in the console."""
+WITHOUT_CLUSTER = ("context.py", "demo.py", "login.py")
+"""The commands that have no -b, or whose advice is not about that cluster."""
 JOINS = re.compile(r"""["']\n +f?["']|", ["]""")
 """The text between the parts of one command in source code."""
 
@@ -29,9 +31,7 @@ class AdviceTests(FakeClusterCase):
     def advised(self, text, *options):
         """What a command prints of a node's advice."""
         self.responses["describe_topics"] = self.responses["topics"] = InvalidRequest(f"<{text}>")
-        before = sys.stderr
         err = nebula("topic", "list", *options).err
-        self.assertIs(sys.stderr, before)
         return err[err.index("<") + 1 : err.index(">")]
 
     def add_contexts(self, *names):
@@ -118,3 +118,14 @@ class AdviceTests(FakeClusterCase):
         files = (each for each in (ROOT / "nebula").rglob("*.py") if each.name not in NOT_ADVICE)
         texts = ((each.name, JOINS.sub(" ", each.read_text())) for each in files)
         self.assertEqual([(name, found[0]) for name, text in texts for found in pattern.finditer(text)], [])
+
+    def test_commands_print_their_advice_with_advise(self):
+        """If this failed, advice would lack its -b, or a dry run would not name its cluster."""
+        calls = (
+            (path.name, ast.unparse(node))
+            for path in (ROOT / "nebula" / "cli").rglob("*.py")
+            if path.name not in WITHOUT_CLUSTER
+            for node in ast.walk(ast.parse(path.read_text()))
+            if isinstance(node, ast.Call) and any(each.arg == "err" for each in node.keywords)
+        )
+        self.assertEqual([call for call in calls if re.search("nebula [a-z]|add --yes", call[1])], [])

@@ -11,6 +11,7 @@ import click
 
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.backup.state_reader import StateReader
+from nebula.cli.advice import advise
 from nebula.cli.apply.current import read_all, read_declared
 from nebula.cli.apply.declaration import Declaration, Mistake
 from nebula.cli.apply.execution import execute_step, in_steps, validate_plan
@@ -92,7 +93,7 @@ def _show_plan(cluster: ClusterAccess, file: Declaration, prune: bool, yes: bool
     elif plan.changes:
         click.echo("\n".join(printable(line) for change in plan.changes for line in _lines(change)))
     for note in plan.notes:
-        click.echo(printable(note), err=True)
+        advise(printable(note))
     return plan.changes
 
 
@@ -144,9 +145,9 @@ def _summarize(changes: Sequence[ClusterChange], yes: bool) -> None:
     count = format_count(len(changes), "change")
     if deleting := sum(bool(change.deletes) for change in changes):
         count += f", of which {deleting:,} {'deletes' if deleting == 1 else 'delete'} records"
-    click.echo(f"made {count}" if yes else f"would make {count}; add --yes to do it", err=True)
+    advise(f"made {count}" if yes else f"would make {count}; add --yes to do it", is_dry_run=not yes)
     if yes and any(change.step is Step.CHANGE_REPLICATION for change in changes):
-        click.echo("the cluster moves the replicas in the background; `nebula topic describe` shows them", err=True)
+        advise("the cluster moves the replicas in the background; `nebula topic describe` shows them")
 
 
 def _export(file: str, brokers: BrokerList) -> int:

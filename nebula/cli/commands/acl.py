@@ -8,6 +8,7 @@ from typing import Any, BinaryIO
 
 import click
 
+from nebula.cli.advice import advise
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, show
@@ -124,7 +125,7 @@ def parse_rules(
     if kind == "topic" and (warning := unmatchable_topic(name, "add --prefix")):
         if deny or not name.isascii():  # nobody would notice that it denies nothing
             raise click.UsageError(warning)
-        click.echo(warning, err=True)
+        advise(warning)
     if (bare := bare_user(user)) != user:  # `user:alice` would be a principal type that no client has
         user = f"User:{bare}"
     return [Acl(principal(user), each, kind, name, prefix, not deny, host) for each in parse_operations(operations)]
@@ -268,7 +269,7 @@ def remove(
     show([row_of(rule) for rule in rules], output, "no matching ACLs")
     if rules:
         done = f"removed {format_count(len(rules), 'ACL')}"
-        click.echo(done if yes else "nothing was changed; add --yes to remove these ACLs", err=True)
+        advise(done if yes else "nothing was changed; add --yes to remove these ACLs", is_dry_run=not yes)
 
 
 @click.command()

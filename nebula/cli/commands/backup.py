@@ -37,7 +37,7 @@ def backup() -> None:
 
 def _print_note(text: str) -> None:
     """Print to stderr with control characters escaped, because the names in a backup are untrusted input."""
-    click.echo(printable(text), err=True)
+    advice.advise(printable(text))
 
 
 def _print_warning(text: str) -> None:

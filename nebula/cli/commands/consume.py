@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import click
 
 from nebula.cli import names
+from nebula.cli.advice import advise
 from nebula.cli.arguments import as_declared_option, parse_start
 from nebula.cli.cluster import BrokerList, brokers_option, check_utf8, connect, parse_partition
 from nebula.cli.output import progress
@@ -202,7 +203,7 @@ def _warn_of_missing_topics(client: NebulaClient, topics: Iterable[str]) -> None
         if topic not in known:
             similar = difflib.get_close_matches(topic, known, 1, 0.6)
             hint = f" Did you mean {similar[0]!r}?" if similar else ""
-            click.echo(f"there is no topic {topic!r} yet; waiting for it.{hint}", err=True)
+            advise(f"there is no topic {topic!r} yet; waiting for it.{hint}")
 
 
 def _print(

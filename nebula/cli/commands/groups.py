@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nebula.cli import names
+from nebula.cli.advice import advise
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.doctor.restricted_queues import describe_restrictions
@@ -79,7 +80,7 @@ def list_(brokers: BrokerList, output: str) -> int:
 def _warn_if_incomplete(why_incomplete: str | None) -> int:
     """Print the reason why groups may be missing from a list, if there is one. Returns the exit status."""
     if why_incomplete:
-        click.echo(f"groups may be missing: {why_incomplete}", err=True)
+        advise(f"groups may be missing: {why_incomplete}")
     return UNHEALTHY if why_incomplete else 0
 
 
@@ -128,19 +129,19 @@ def describe(name: str, with_configs: bool, brokers: BrokerList, output: str) ->
         err=True,
     )
     for line in restrictions or ():
-        click.echo(printable(line), err=True)
+        advise(printable(line))
     show(rows, output, "no members")
     if lags:
         _show_lag(lags, has_members=bool(rows))
     elif output == "table" and not in_terminal:
-        click.echo(f"for its offsets and lag: nebula group lag {printable(shlex.quote(name))}", err=True)
+        advise(f"for its offsets and lag: nebula group lag {printable(shlex.quote(name))}")
     if description is not None:
         for line in describe_problems(description, {row["member"]: row["reads"] for row in rows}):
-            click.echo(printable(line), err=True)
+            advise(printable(line))
         if description["rebalances"]:
             click.echo("\nlatest rebalances:", err=True)
         for line in rebalances(description):
-            click.echo(printable(line), err=True)
+            advise(printable(line))
 
 
 def _show_lag(lags: list[dict[str, Any]], has_members: bool) -> None:
@@ -388,9 +389,9 @@ def reset(
     if not before:
         click.echo(f"{name} is a new group: it had no offsets", err=True)
     for line in _effects(name, after, yes, has_retries):
-        click.echo(line, err=True)
+        advise(line)
     if not yes:
-        click.echo("nothing was changed; add --yes to reset the offsets", err=True)
+        advise("nothing was changed; add --yes to reset the offsets", is_dry_run=True)
 
 
 def _discards(retries: int, is_done: bool) -> str:
@@ -439,14 +440,17 @@ def delete(groups: tuple[str, ...], idle: str | None, topic: str | None, yes: bo
             if yes:
                 _apply_deletion(client, name, retries, apply)
             if retries:
-                click.echo(_discards(retries, yes), err=True)
+                advise(_discards(retries, yes))
             count = format_count(len(partitions), "partition")
             what = f"group {printable(name)} with offsets of {count}"
             what = what if topic is None else f"the offsets of group {printable(name)} in {count} of {topic}"
             is_last = name == next(reversed(plans))
             if is_last and warning:
-                click.echo(f"warning: {warning}", err=True)
-            click.echo(f"deleted {what}" if yes else f"would delete {what}{'; add --yes to do it' * is_last}", err=True)
+                advise(f"warning: {warning}")
+            advise(
+                f"deleted {what}" if yes else f"would delete {what}{'; add --yes to do it' * is_last}",
+                is_dry_run=not yes,
+            )
     if not plans:
         click.echo(f"no group{f' of {topic}' if topic else ''} has been idle for {idle}", err=True)
 
@@ -477,4 +481,4 @@ def remove_member(name: str, member: str, yes: bool, brokers: BrokerList) -> Non
     with connect(brokers) as client:
         found = client.remove_group_member(name, member, dry_run=not yes)
     what = f"{printable(found.id)} with {format_count(len(found.assignment), 'partition')} from {printable(name)}"
-    click.echo(f"removed {what}" if yes else f"would remove {what}; add --yes to do it", err=True)
+    advise(f"removed {what}" if yes else f"would remove {what}; add --yes to do it", is_dry_run=not yes)

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nebula.cli import names
-from nebula.cli.advice import with_cluster
+from nebula.cli.advice import advise, with_cluster
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.doctor.restricted_queues import describe_restrictions
@@ -151,9 +151,9 @@ def list_(
         if limit:
             _show_jobs(page)
     if any(each.hidden for each in page.jobs):
-        click.echo(HIDDEN, err=True)
+        advise(HIDDEN)
     if page.incomplete:
-        click.echo(printable(page.incomplete), err=True)
+        advise(printable(page.incomplete))
     return int(bool(page.incomplete))
 
 
@@ -206,7 +206,7 @@ def describe(group: str, job_id: str, brokers: BrokerList, output: str) -> None:
         raise click.ClickException(f"{printable(group)} has no unfinished job {job_id}")
     row, record = _fields(found) | {"worker": found.worker, "error": found.error}, found.record
     if record is None:
-        click.echo(HIDDEN, err=True)
+        advise(HIDDEN)
     elif output == "json":
         row |= {"timestamp": record.timestamp, "key": record.key, "value": record.value, "headers": record.headers}
     else:
@@ -255,9 +255,9 @@ def _conclude(count: int, ids: tuple[str, ...], yes: bool, kind: str, effect: st
     missing = max(0, len(set(ids)) - count)
     if missing or not count:
         which = f" for {format_count(missing, 'ID')}" if missing else ""
-        click.echo(f"no {kind} was found{which}; `nebula job list` shows the states of the jobs", err=True)
+        advise(f"no {kind} was found{which}; `nebula job list` shows the states of the jobs")
     if count and not yes:
-        click.echo(f"nothing was changed; add --yes to {effect}", err=True)
+        advise(f"nothing was changed; add --yes to {effect}", is_dry_run=True)
     return int(bool(missing))
 
 
@@ -327,13 +327,13 @@ def discard(
         others = format_count(plan.jobs - count, "other job")
         click.echo(f"{others} of the preview started or stopped waiting meanwhile", err=True)
     if plan.incomplete:
-        click.echo(printable(plan.incomplete), err=True)
+        advise(printable(plan.incomplete))
     status = _conclude(count, ids, yes, "job that can be discarded", "delete them for good")
     if not count and not ids and key is None and state is None:
         click.echo("only retrying jobs were selected; add --state ready for those that wait for a worker", err=True)
     if count and not yes and not ids and offsets is None:
         text = ",".join(f"{name}:{end}" for name, end in {PLANNED: plan.jobs, **plan.offsets}.items())
-        click.echo(f"to leave later jobs alone, also add --plan {text}", err=True)
+        advise(f"to leave later jobs alone, also add --plan {text}")
     return status or int(bool(plan.incomplete))
 
 

@@ -18,6 +18,7 @@ from nebula.broker.disk.offline import (
     find_partitions,
     journal_notice,
 )
+from nebula.cli.advice import advise
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, progress, show
@@ -58,7 +59,7 @@ def _partitions(directory: str) -> list[PartitionFiles]:
 
 def _mention_journal(partitions: Iterable[PartitionFiles]) -> None:
     if notice := journal_notice(partitions):
-        click.echo(notice, err=True)
+        advise(notice)
 
 
 def _summary(files: PartitionFiles) -> dict[str, Any]:
@@ -255,7 +256,7 @@ def rescue(
             )
             click.echo(f"skipped: {format_count(count, 'record')} of {state} transactions{more}", err=True)
         for note in procedure.notes:
-            click.echo(printable(note), err=True)
+            advise(printable(note))
         if not yes:
             rows = zip(procedure.partitions, procedure.counts, strict=True)
             show(
@@ -263,13 +264,13 @@ def rescue(
                 "table",
             )
             for each in procedure.missing:
-                click.echo(printable(f"will not be rescued: {each}"), err=True)
-            click.echo("nothing was changed; add --yes to publish these records", err=True)
+                advise(printable(f"will not be rescued: {each}"))
+            advise("nothing was changed; add --yes to publish these records", is_dry_run=True)
             return
         with progress("publishing", sum(procedure.counts), "records") as done:
             procedure.run(cluster, done)
     for note in procedure.notes:
-        click.echo(printable(note), err=True)
+        advise(printable(note))
     if procedure.skipped:
         click.echo(f"skipped: {format_count(procedure.skipped, 'record')} that the cluster had already", err=True)
     records = format_count(procedure.published, "record")

@@ -10,6 +10,7 @@ from click.core import ParameterSource
 from nebula.addresses import text_of
 from nebula.broker.admin.node_plans import count_replicas
 from nebula.cli import names
+from nebula.cli.advice import advise
 from nebula.cli.arguments import parse_node
 from nebula.cli.cluster import BrokerList, brokers_option, connect, parse_partition, unreachable_reason
 from nebula.cli.command_groups import LazyGroup
@@ -121,7 +122,7 @@ def drain(node: str, fewer: bool, brokers: BrokerList) -> int:
         chosen = parse_node(node, nodes)
         drain_node(client, nodes, chosen, TERMINAL, allow_fewer=fewer)
     next_step = "stop it, then" if chosen.up else "to remove it, run"
-    click.echo(f"{chosen.name} has no replicas; {next_step}: nebula members remove {chosen.name}", err=True)
+    advise(f"{chosen.name} has no replicas; {next_step}: nebula members remove {chosen.name}")
     return 0
 
 
@@ -136,7 +137,7 @@ def undrain(node: str, brokers: BrokerList) -> None:
         chosen = parse_node(node, nodes)
         undrain_node(client, nodes, chosen)
     state = "accepts replicas again" if chosen.drained else "is not drained"
-    click.echo(f"{chosen.name} {state}. To give it its share of the partitions: nebula members balance --yes", err=True)
+    advise(f"{chosen.name} {state}. To give it its share of the partitions: nebula members balance --yes")
 
 
 def _parse_rate(_context: click.Context, _parameter: click.Parameter, text: str | None) -> int | None:
@@ -186,7 +187,7 @@ def balance(replicas: int, throttle: int | None, max_moves: int, yes: bool, brok
         show(_balance_rows(plan), output)
         if plan.moves:
             summary = _summarize(plan, replicas)
-            click.echo(f"will {summary}" if yes else f"would {summary}; add --yes to do it", err=True)
+            advise(f"will {summary}" if yes else f"would {summary}; add --yes to do it", is_dry_run=not yes)
         if yes:
             run_balance(client, plan, Pacer(max_moves, throttle), TERMINAL)
     if not plan.moves:
@@ -242,7 +243,7 @@ def spread(yes: bool, brokers: BrokerList) -> int:
         click.echo(f"all partitions are spread as far as possible{' without them' if down else ''}", err=True)
     else:
         count = format_count(len(moves), "partition")
-        click.echo(f"{count} {'spread' if yes else 'would be spread; add --yes to do it'}", err=True)
+        advise(f"{count} {'spread' if yes else 'would be spread; add --yes to do it'}", is_dry_run=not yes)
     return 0
 
 
@@ -264,7 +265,7 @@ def remove(node: str, expel: bool, yes: bool, brokers: BrokerList) -> int:
     with connect(brokers) as client:
         chosen = parse_node(node, list_nodes(client, TERMINAL))
         remove_node(client, chosen, dry_run=not yes)
-    click.echo(f"removed {chosen.name}" if yes else f"would remove {chosen.name}; add --yes to do it", err=True)
+    advise(f"removed {chosen.name}" if yes else f"would remove {chosen.name}; add --yes to do it", is_dry_run=not yes)
     return 0
 
 
@@ -276,7 +277,7 @@ def _expel(node: str, yes: bool, brokers: BrokerList) -> int:
         chosen = parse_node(node, list_nodes(client, TERMINAL))
         has_replicas = count_replicas(current_replicas(client), chosen) > 0
     if not yes:
-        click.echo(f"would expel {chosen.name}; add --yes to do it", err=True)
+        advise(f"would expel {chosen.name}; add --yes to do it", is_dry_run=True)
         return 0
     rotate_with_context(brokers, expelled=chosen.id)
     click.echo(f"{chosen.name} is expelled: the other nodes reject its connections. Stop it if you can.", err=True)
@@ -285,7 +286,7 @@ def _expel(node: str, yes: bool, brokers: BrokerList) -> int:
         if has_replicas
         else []
     )
-    click.echo(f"To remove it: {', then '.join([*steps, f'nebula members remove {chosen.name}'])}", err=True)
+    advise(f"To remove it: {', then '.join([*steps, f'nebula members remove {chosen.name}'])}")
     return 0
 
 

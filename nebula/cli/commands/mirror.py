@@ -3,7 +3,7 @@ follow another cluster with the same offsets, and take over from it."""
 
 import click
 
-from nebula.cli.advice import with_cluster
+from nebula.cli.advice import advise, print_cluster, with_cluster
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.mirror_status import describe_mirror, longest_lag_s, total_lag, with_unknown_lag
@@ -61,7 +61,7 @@ def create(name: str, topics: str, groups: str, access: bool, users: bool, reado
     """
     with connect(brokers) as client:
         create_mirror(client, name, topics=topics, groups=groups, access=access, users=users, readopt=readopt)
-    click.echo(f"following {name}; `nebula mirror status {name}` shows the progress", err=True)
+    advise(f"following {name}; `nebula mirror status {name}` shows the progress")
 
 
 @click.command()
@@ -156,3 +156,5 @@ def delete(name: str, yes: bool, brokers: BrokerList) -> None:
     """Stop and delete the mirror NAME. Its topics keep their records, and become ordinary ones."""
     with connect(brokers) as client:
         delete_mirror(client, name, TERMINAL, dry_run=not yes)
+    if not yes:
+        print_cluster()

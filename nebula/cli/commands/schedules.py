@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from nebula.cli.advice import advise
 from nebula.cli.arguments import parse_header
 from nebula.cli.celery_priorities import note_priority_topics
 from nebula.cli.cluster import BrokerList, brokers_option, connect
@@ -132,9 +133,7 @@ def list_(topic: str, limit: int, recurring: bool, brokers: BrokerList, output: 
         (schedules,) = client.schedules(topic, limit=limit, recurring=recurring)
         note_priority_topics(client, topic)
     if schedules.pending is None:
-        click.echo(
-            f"the schedules of {topic} are {schedules.state}: {schedules.error or 'try again shortly'}", err=True
-        )
+        advise(f"the schedules of {topic} are {schedules.state}: {schedules.error or 'try again shortly'}")
         return 1
     rows: list[dict[str, Any]] = [
         {"id": each.id, "at": _format_time(each.at), "offset": each.offset} for each in schedules.next

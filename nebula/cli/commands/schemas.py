@@ -14,6 +14,7 @@ import click
 
 from nebula.addresses import text_of
 from nebula.cli import context_files
+from nebula.cli.advice import advise
 from nebula.cli.cluster import LOCAL_NODES, BrokerList, brokers_option, check_utf8, connect, credentials, tls_context
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import output_option, printable, show
@@ -268,10 +269,10 @@ def delete(call_registry: CallRegistry, subject: str, version: int | None, perma
     path = f"subjects/{_path_segment(subject)}{f'/versions/{version}' if version else ''}"
     if permanent and not yes:
         found = call_registry("GET", f"{path}{'' if version else '/versions'}?deleted=true")
-        return click.echo(
+        return advise(
             f"would delete from {subject}: version {version or ', '.join(map(str, found))}. "
             "Records that use it could no longer be decoded; add --yes to do it",
-            err=True,
+            is_dry_run=True,
         )
     deleted = call_registry("DELETE", f"{path}?permanent={str(permanent).lower()}")
     click.echo(f"deleted from {subject}: version {', '.join(map(str, [deleted] if version else deleted))}", err=True)

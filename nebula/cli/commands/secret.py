@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from nebula.cli import context_files
+from nebula.cli.advice import advise
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.commands.login import has_own_authority
@@ -42,7 +43,7 @@ def rotate(yes: bool, brokers: BrokerList) -> None:
     You may interrupt the command and rerun it: the nodes continue the rotation by themselves.
     """
     if not yes:
-        click.echo("would rotate the secret on all nodes; add --yes to do it", err=True)
+        advise("would rotate the secret on all nodes; add --yes to do it", is_dry_run=True)
         return
     rotate_with_context(brokers)
     click.echo("all nodes have the new secret, and no longer accept the old one", err=True)
@@ -89,10 +90,9 @@ class ContextCredentials:
 
         name = _context_name()
         if name is None:
-            click.echo(
+            advise(
                 "The password of admin changes with the secret. "
-                "Afterwards, run `nebula login` with a node's secret file.",
-                err=True,
+                "Afterwards, run `nebula login` with a node's secret file."
             )
         else:
             path = context_files.password_path(name)

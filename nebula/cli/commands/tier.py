@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from nebula.cli import names
+from nebula.cli.advice import advise
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, show
@@ -73,7 +74,7 @@ def check(timeout: float, brokers: BrokerList, output: str) -> int:
     ]
     show(rows, output)
     for problem in problems:
-        click.echo(printable(problem), err=True)
+        advise(printable(problem))
     if not problems:
         click.echo(f"{checks[0].url} works on {format_count(len(checks), 'node')}, and no object is missing", err=True)
     if unread := sum(each.unread_objects for each in checks):
@@ -96,12 +97,11 @@ def adopt(accept_missing: bool, timeout: float, brokers: BrokerList) -> None:
     """
     with connect(brokers, request_timeout=timeout) as client:
         url, defects = adopt_bucket(client, timeout, TERMINAL, accept_missing=accept_missing)
-    click.echo(f"{url} is now the cluster's bucket" + (f", although {'; '.join(defects)}" if defects else ""), err=True)
-    click.echo(
+    advise(f"{url} is now the cluster's bucket" + (f", although {'; '.join(defects)}" if defects else ""))
+    advise(
         "not verified: the contents of the objects. "
         "Before you delete the previous bucket, run `nebula backup create` and"
-        f" `nebula backup check` with {url}",
-        err=True,
+        f" `nebula backup check` with {url}"
     )
 
 
@@ -121,7 +121,7 @@ def skip(topic: str, partition: int, offset: int, yes: bool, timeout: float, bro
     with connect(brokers, request_timeout=timeout) as client:
         lost = skip_lost_records(client, topic, partition, offset, timeout, dry_run=not yes)
     what = f"offsets {lost[0]} to {lost[-1]} of {topic}-{partition}"
-    click.echo(f"consumers now skip {what}" if yes else f"would give up {what}; add --yes to do it", err=True)
+    advise(f"consumers now skip {what}" if yes else f"would give up {what}; add --yes to do it", is_dry_run=not yes)
 
 
 @click.command()
@@ -187,7 +187,7 @@ def purge(topic: str | None, yes: bool, timeout: float, brokers: BrokerList, out
     result = "the objects of the deleted records are removed" if has_removed else f"no object{scope} awaits removal"
     show(rows, output, f"{result}. Trimmed or expired records stay in any object that also has a later record")
     if rows and topic is not None:
-        click.echo("would remove their objects for good; add --yes to do it", err=True)
+        advise("would remove their objects for good; add --yes to do it", is_dry_run=True)
 
 
 def tier_columns(client: NebulaClient, topic: str, leaders: Iterable[int]) -> dict[int, dict[str, int | None]]:

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from nebula.cli import names
+from nebula.cli.advice import advise
 from nebula.cli.arguments import parse_configs, parse_node
 from nebula.cli.celery_priorities import note_priority_topics
 from nebula.cli.cluster import BrokerList, brokers_option, connect, parse_partition
@@ -105,7 +106,7 @@ def create(
         err=True,
     )
     if rule:
-        click.echo(rule, err=True)
+        advise(rule)
 
 
 @click.command("list")
@@ -226,7 +227,7 @@ def describe(name: str, with_configs: bool, brokers: BrokerList, output: str) ->
     note_missing_offsets(name, (each for each in info.partitions if only_partition in (None, each.partition)))
     if overrides:
         click.echo(f"overridden for this topic: {', '.join(sorted(overrides))}", err=True)
-    click.echo(status["text"] if status else retention_rule(name, configs), err=True)
+    advise(status["text"] if status else retention_rule(name, configs))
     return UNHEALTHY if any(each.leader < 0 for each in info.partitions) else 0
 
 
@@ -269,7 +270,7 @@ def alter(
             else None
         )
         for warning in filter(None, (change.warning, split)):
-            click.echo(f"warning: {warning}", err=True)
+            advise(f"warning: {warning}")
         if is_at_risk and (change.warning or split):
             raise click.ClickException(f"nothing was changed; add --yes to change {name}")
         if changes:
@@ -288,7 +289,7 @@ def alter(
 def _note_delay(status: RetentionStatus) -> None:
     if status["delayed_by"] or status["other_groups"]:
         advice = "To delete those records at once, set nebula.retention.groups=false."
-        click.echo(f"{status['text']} {advice}", err=True)
+        advise(f"{status['text']} {advice}")
 
 
 def _configs_to_change(client: NebulaClient, name: str, unset: Collection[str], is_needed: bool) -> dict[str, Config]:
@@ -321,11 +322,11 @@ def delete(name: str, yes: bool, brokers: BrokerList) -> None:
         planner = partial(plan_topic_deletion, name, _known_configs(client, name))
         plan = run_with_core(client, partial(run_plan, planner, yes))
     if plan.warning:
-        click.echo(f"warning: {plan.warning}", err=True)
+        advise(f"warning: {plan.warning}")
     what = f"{name}: {format_count(len(info.partitions), 'partition')}, {plan.records.describe()}"
     for count in pending.values():
         what += f", {'its pending schedules' if count is None else format_count(count, 'pending schedule')}"
-    click.echo(f"deleted {what}" if yes else f"would delete {what}; add --yes to do it", err=True)
+    advise(f"deleted {what}" if yes else f"would delete {what}; add --yes to do it", is_dry_run=not yes)
     if not_uploaded:
         click.echo(
             f"the bucket lacks at most {format_count(not_uploaded, 'record')}, which no restore from it has", err=True
@@ -389,7 +390,7 @@ def trim(name: str, partition: str, before: str | None, yes: bool, brokers: Brok
         tp = TopicPartition(name, index)
         records = run_with_core(client, partial(plan_trim, tp, new_start, _known_configs(client, name))).describe()
         if not yes:
-            click.echo(f"would delete {records} of {tp}; add --yes to do it", err=True)
+            advise(f"would delete {records} of {tp}; add --yes to do it", is_dry_run=True)
             return
         low = client.delete_records(name, index, new_start)
     click.echo(f"deleted {records} of {tp}", err=True)
@@ -458,7 +459,7 @@ def recreate(name: str, yes: bool, brokers: BrokerList) -> int:
             )
         shown = ", ".join(f"{topic}-{number}" for number in lost)
         if not yes:
-            click.echo(f"would recreate {shown} without records; add --yes to do it", err=True)
+            advise(f"would recreate {shown} without records; add --yes to do it", is_dry_run=True)
             return 0
         return 0 if recreate_partitions(client, topic, lost, TERMINAL) else FAILED
 
@@ -522,4 +523,4 @@ def resend(
         whose = "" if group is None else f" of the group {group!r}"
         click.echo(f"{topic} has no dead letters{whose} left to resend", err=True)
     elif done.topics and not yes:
-        click.echo("nothing was changed; add --yes to resend them", err=True)
+        advise("nothing was changed; add --yes to resend them", is_dry_run=True)

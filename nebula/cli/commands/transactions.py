@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from nebula.cli.advice import advise
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.output import format_count, output_option, printable, show
@@ -85,4 +86,4 @@ def abort(name: str, yes: bool, brokers: BrokerList) -> None:
             for each in transactions:
                 client.abort_transaction(each)
     what = f"the {transactions[0].state} transaction {printable(name)}"
-    click.echo(f"aborted {what}" if yes else f"would abort {what}; add --yes to do it", err=True)
+    advise(f"aborted {what}" if yes else f"would abort {what}; add --yes to do it", is_dry_run=not yes)

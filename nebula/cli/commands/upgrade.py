@@ -2,6 +2,7 @@
 
 import click
 
+from nebula.cli.advice import advise
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.output import format_count
 from nebula.operations.upgrade import finalize_upgrade
@@ -22,5 +23,7 @@ def upgrade(yes: bool, brokers: BrokerList) -> int:
         click.echo(f"nothing to do: all {format_count(len(levels['nodes']), 'node')} use level {after}", err=True)
         return 0
     change = f"the cluster from level {before} to {after}. No node can be rolled back to an older release"
-    click.echo(f"finalized {change} now" if yes else f"would finalize {change} then; add --yes to do it", err=True)
+    advise(
+        f"finalized {change} now" if yes else f"would finalize {change} then; add --yes to do it", is_dry_run=not yes
+    )
     return 0

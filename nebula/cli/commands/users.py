@@ -11,6 +11,7 @@ from typing import Any, BinaryIO
 import click
 
 from nebula.cli import names
+from nebula.cli.advice import advise
 from nebula.cli.cluster import BrokerList, brokers_option, connect
 from nebula.cli.command_groups import LazyGroup
 from nebula.cli.commands.schedules import pending_counts
@@ -197,10 +198,9 @@ def remove(name: str, yes: bool, brokers: BrokerList) -> None:
         if not known or (yes and not client.remove_user(name)):
             raise click.ClickException(f"there is no user {name!r}; `nebula user list` lists the users")
         pending = pending_counts(client)
-    click.echo(f"removed {name}" if yes else f"would remove {name}; add --yes to do it", err=True)
+    advise(f"removed {name}" if yes else f"would remove {name}; add --yes to do it", is_dry_run=not yes)
     if pending:
-        click.echo(
+        advise(
             f"records that {name} has scheduled are still delivered, because schedules do not name their writers. "
-            f"`nebula schedule list TOPIC` shows those that are pending in: {', '.join(pending)}",
-            err=True,
+            f"`nebula schedule list TOPIC` shows those that are pending in: {', '.join(pending)}"
         )
