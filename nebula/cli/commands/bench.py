@@ -1,6 +1,6 @@
 """`nebula bench publish|consume|latency`: measures a cluster with the Python client.
 
-The client is often the bottleneck. `benchmarks/compare.py` measures the broker's limits with a generator in C.
+The client is often the bottleneck. `benchmarks/traffic.py` measures the broker's limits with faster clients.
 """
 
 import os
