@@ -4,8 +4,6 @@
     python benchmarks/job_contract.py restarts [--restarts 10]
     python benchmarks/job_contract.py long [--restarts 10] [--running 100] [--seconds 30]
     python benchmarks/job_contract.py urgent
-    python benchmarks/job_contract.py idle [--workers 50] [--seconds 30]
-    python benchmarks/job_contract.py send [--redis-server PATH]
 
 "Jobs" in benchmarks/README.md describes each method.
 """
@@ -239,29 +237,8 @@ def urgent(_ask: argparse.Namespace) -> bool:
     return max(passed) <= PREFETCH
 
 
-def cpu_s(pids: list[int]) -> float:
-    fields = (Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in pids)
-    return sum(int(each[11]) + int(each[12]) for each in fields) / os.sysconf("SC_CLK_TCK")
-
-
-def idle(ask: argparse.Namespace) -> bool:
-    with Setup(1) as setup:
-        groups = setup.celery(ask.workers, "-c", "1")[1], [setup.cluster.processes["n1"].pid]
-        time.sleep(10)
-        before = [cpu_s(pids) for pids in groups]
-        time.sleep(ask.seconds)
-        workers, node = ((cpu_s(pids) - earlier) / ask.seconds for pids, earlier in zip(groups, before, strict=True))
-    print(f"{ask.workers} idle workers use {workers:.3f} cores, and their node {node:.3f}")
-    return True
-
-
-def send(ask: argparse.Namespace) -> bool:
-    command = [sys.executable, HERE.with_name("celery_tasks.py"), "--nodes", "3", "--redis-server", ask.redis_server]
-    return not subprocess.run([*command, "--tasks", str(ask.tasks), "--rounds", str(ask.rounds)]).returncode
-
-
 def main() -> None:
-    figures = {each.__name__: each for each in (poison, restarts, long, urgent, idle, send)}
+    figures = {each.__name__: each for each in (poison, restarts, long, urgent)}
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("figure", choices=figures)
     defaults = {
@@ -271,14 +248,10 @@ def main() -> None:
         "seed": 1,
         "restarts": 10,
         "running": 100,
-        "workers": 50,
         "seconds": 30,
-        "tasks": 3000,
-        "rounds": 3,
     }
     for name, default in defaults.items():
         parser.add_argument(f"--{name}", type=int, default=default)
-    parser.add_argument("--redis-server", default="redis-server")
     ask = parser.parse_args()
     sys.exit(not figures[ask.figure](ask))
 

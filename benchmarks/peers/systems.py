@@ -29,13 +29,7 @@ from nebula.testing.processes import ClusterFailed, eventually, free_base
 from nebula.testing.watched import NodeEnded, WatchedCluster
 from nebula.testing.wireclient import WireClient
 
-TOPIC, MANY, FULL, BUSY = "bench", "many", "full", "busy"
-"""Topics of one partition, of six partitions, of one that has records to be fetched,
-and of many that are busy together."""
-PARTITIONS = {TOPIC: 1, MANY: 6, FULL: 1, BUSY: 24}
-ANSWER_SIZE, ERROR_AT = 61, 27
-"""The answer to a publish: its size, and the place of its error code behind length, correlation id,
-topic and partition."""
+TOPIC = "bench"
 START_S = 120.0
 
 
@@ -60,12 +54,8 @@ class PeerSystem:
     """Three nodes: started by the constructor, ended by `close`."""
 
     name: str
-    promises: dict[bool, str]
-    """What an acknowledged publish may rely on, with fsync and without it."""
-    speaks = "kafka"
-    """The protocol of its clients, as `load.c` names it."""
     size = 3
-    """The number of nodes. The limits always have three."""
+    """The number of nodes."""
     warm_up_s = 0.5
     wrapper: tuple[str, ...] = ()
     """A command that runs each node's command."""
@@ -93,10 +83,6 @@ class PeerSystem:
 
     def start(self) -> None:
         """Start the nodes, and wait until they take publishes."""
-        raise NotImplementedError
-
-    def leader(self) -> int:
-        """The port where publishes are taken now."""
         raise NotImplementedError
 
     @property
@@ -164,45 +150,10 @@ class PeerSystem:
             process.wait(30)
 
 
-class LimitServers(PeerSystem):
-    """A C program that does only what no replicated log can leave out."""
-
-    name, grows = "limit", False
-    promises = {True: "a majority has called fdatasync", False: "a majority has written it to the page cache"}
-
-    @classmethod
-    def version(cls, folder: Path) -> str:
-        compiled("limit", folder)
-        return "C"
-
-    def start(self) -> None:
-        base = free_base(3)
-        followers = (base + 1, base + 2)
-        for number, more in enumerate(((), (), (ANSWER_SIZE, ERROR_AT, *followers))):
-            port = (*followers, base)[number]
-            program = compiled("limit", self.folder.parent)
-            self.spawn(program, port, self.folder / f"{number}.data", self.fsync + 2 * self.grows, *more)
-            self.wait("it listens", self._log(number).read_text)
-        self._port = base
-
-    def leader(self) -> int:
-        return self._port
-
-
-class GrowingLimitServers(LimitServers):
-    """The C limit with a log that grows. `LimitServers` writes 64 MB round and round, and never needs a new page."""
-
-    name, grows = "growing", True
-
-
 class NatsServers(PeerSystem):
     """NATS JetStream: a stream with three replicas in files. One publish is one message."""
 
-    name, speaks = "nats", "nats"
-    promises = {
-        True: "sync_interval: always; a majority of the stream's replicas has synced it",
-        False: "sync_interval: the default; a majority of the stream's replicas has written it to the page cache",
-    }
+    name = "nats"
 
     @classmethod
     def program(cls) -> str:
@@ -266,7 +217,7 @@ class NatsServers(PeerSystem):
 class RedisServers(PeerSystem):
     """Redis: a primary and its replicas, each with an append-only file."""
 
-    name, speaks = "redis", "redis"
+    name = "redis"
 
     @classmethod
     def program(cls) -> str:
@@ -309,14 +260,8 @@ class KafkaSpeaking(PeerSystem):
     configs: dict[bool, dict[str, str]]
     """Of the topics, with fsync and without it."""
     brokers: list[HostPort]
-    topics = PARTITIONS
+    topics = {TOPIC: 1}
     """The topics to create, with their numbers of partitions."""
-
-    records_a_second = 10_000
-    """What Kafka's producer is given for each second of a measurement.
-    A run that is too short measures how Java starts."""
-    properties: tuple[str, ...] = ()
-    """What Kafka's producer needs to get in. The other generators know no TLS and no logins."""
 
     def client(self) -> WireClient:
         return WireClient(self.brokers[0], 60)
@@ -348,34 +293,16 @@ class KafkaSpeaking(PeerSystem):
             row["leader_id"] == row["replica_nodes"][0] and len(row["isr_nodes"]) == self.size for row in partitions
         )
 
-    def leader(self, topic: str = TOPIC) -> int:
-        """The port of the node that leads a topic's first partition."""
-        return self.leaders(topic)[0]
-
-    def leaders(self, topic: str) -> list[int]:
-        """The ports of the nodes that lead a topic's partitions."""
-
-        def led() -> list[int]:
-            with self.client() as client:
-                found = client.metadata([topic], create=False)
-            ports = {row["node_id"]: row["port"] for row in found["brokers"]}
-            rows = sorted(found["topics"][0]["partitions"], key=lambda row: row["partition_index"])
-            return [ports[row["leader_id"]] for row in rows]  # a LookupError means "not yet"
-
-        return list(self.wait(f"{topic} has leaders", led))
-
 
 class NebulaServers(KafkaSpeaking):
     """The Nebula of an environment; of this one, if no other is named."""
 
     name = "nebula"
-    promises = {True: "a majority has synced it", False: "write.caching=true: a majority has it in the page cache"}
     configs = {True: {}, False: {"write.caching": "true"}}
     python = sys.executable
     workers = 1
     """Nodes on each of three machines."""
     settings = {"LEADER_RETURN": "0"}
-    records_a_second = 40_000
 
     @classmethod
     def version(cls, folder: Path) -> str:
@@ -452,23 +379,6 @@ class SecuredServers(NebulaServers):
         user, password = self._cluster.login or ("", "")
         return {"ca_file": str(self._cluster.trusted), "user": user, "password": password}
 
-    @property
-    def properties(self) -> tuple[str, ...]:  # type: ignore[override]
-        user, password = self._cluster.login or ("", "")
-        return (
-            "security.protocol=SASL_SSL", "sasl.mechanism=SCRAM-SHA-256", "ssl.truststore.type=PEM",
-            f"ssl.truststore.location={self._cluster.trusted}",
-            f'sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username="{user}" '
-            f'password="{password}";',
-        )  # fmt: skip
-
-
-class SecuredWithoutFastPath(SecuredServers):
-    """Nebula with TLS and `fast_path=false`."""
-
-    name = "tls-py"
-    settings = WithoutFastPath.settings
-
 
 class NodesElsewhere(WatchedCluster):
     """Nodes that run in an environment of their own, or machines with some workers each."""
@@ -503,10 +413,6 @@ class KafkaServers(KafkaSpeaking):
 
     name = "kafka"
     warm_up_s = 10.0  # until the JVM has compiled the paths that matter
-    promises = {
-        True: "acks=all, flush.messages=1: all replicas in sync have synced it",
-        False: "acks=all: all replicas in sync have it in the page cache",
-    }
     configs = {True: {"min.insync.replicas": "2", "flush.messages": "1"}, False: {"min.insync.replicas": "2"}}
     options = (
         "-Xmx1G", "-Xms1G", "-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20",

@@ -1,1 +1,5 @@
-"""The benchmarks run, and reject wrong responses."""
+"""The benchmarks run, and produce their figures."""
+
+from tests.support import ROOT
+
+BENCHMARKS = ROOT / "benchmarks"

@@ -8,7 +8,7 @@ from pathlib import Path
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.tools import need, run
-from tests.system.benchmarks.test_compare import BENCHMARKS
+from tests.system.benchmarks import BENCHMARKS
 
 TIER = "full"
 NEEDS = ("go",)

@@ -5,7 +5,7 @@ import sys
 from twisted.trial.unittest import SynchronousTestCase
 
 from tests.support.tools import run
-from tests.system.benchmarks.test_compare import BENCHMARKS
+from tests.system.benchmarks import BENCHMARKS
 
 TIER = "full"
 

@@ -11,7 +11,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.testing.processes import ProcessCluster
 from tests.native.test_real_nodes import counters, create_topic
 from tests.support.tools import need, run
-from tests.system.benchmarks.test_compare import BENCHMARKS
+from tests.system.benchmarks import BENCHMARKS
 
 TIER = "full"
 NEEDS = ("go",)
