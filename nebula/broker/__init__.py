@@ -39,8 +39,7 @@ The path of a produce request
 The C extension performs these steps for nearly all produce requests (`replicas/fast_path.py`). In Python they are:
 
 1. `kafka/server.py` reads requests from the clients' connections.
-2. `kafka/client_sockets.py` handles produce requests with one plain batch. All other requests go through the table in
-   `kafka/api_table.py`, and the remaining produce requests to `kafka/apis/produce.py`.
+2. The table in `kafka/api_table.py` passes a produce request to `kafka/apis/produce.py`, which checks its batches.
 3. `replicas/replica.py` assigns each batch its offsets, and passes it to Raft. The request waits.
 4. At the end of the reactor's turn `replicas/drain.py` sends, writes and syncs the batches of all replicas.
    Its order is a contract: read it before you change anything there.

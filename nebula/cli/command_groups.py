@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from nebula.cli.examples import with_examples
+from nebula.cli.examples import EXAMPLES
 
 ALIASES = {
     "ls": "list", "rm": "delete", "del": "delete", "remove": "delete", "new": "create", "add": "create",
@@ -17,6 +17,24 @@ ALIASES = {
 }  # fmt: skip
 """Other tools' words for Nebula's commands.
 An alias applies in a group that has its command, unless the group has a command with the alias's own name."""
+
+NUMBERS = ("integer", "integer range", "float", "float range")
+"""The names of click's numeric types."""
+
+
+def complete_help(command: click.Command, path: str) -> click.Command:
+    """Add examples to the help of `command` and its subcommands, and write NUMBER for what numeric options take."""
+    lines = EXAMPLES.get(path)
+    if lines is not None:
+        command.epilog = "\b\n" + "\n".join(
+            (f"Example{'s' if len(lines) > 1 else ''}:", *(f"  {line}" for line in lines))
+        )
+    for parameter in command.params:
+        if isinstance(parameter, click.Option) and parameter.metavar is None and parameter.type.name in NUMBERS:
+            parameter.metavar = "NUMBER"
+    for name, each in getattr(command, "commands", {}).items():
+        complete_help(each, f"{path} {name}")
+    return command
 
 
 class SuggestingGroup(click.Group):
@@ -112,7 +130,7 @@ class LazyGroup(SuggestingGroup):
             return None
         module, _, attribute = self._commands[cmd_name][0].partition(":")
         command: click.Command = getattr(import_module(module), attribute)
-        return with_examples(command, cmd_name if self.name == "root" else f"{self.name} {cmd_name}")
+        return complete_help(command, cmd_name if self.name == "root" else f"{self.name} {cmd_name}")
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands from the table: a help page imports none of them."""

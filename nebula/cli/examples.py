@@ -1,7 +1,5 @@
 """An example or two for every command, as its help shows them. A test runs them as far as that needs no cluster."""
 
-import click
-
 EXAMPLES: dict[str, tuple[str, ...]] = {
     "": ("nebula dev", "nebula produce alerts -m Hello", "nebula consume alerts -e", "nebula doctor"),
     "version": ("nebula version",),
@@ -183,20 +181,3 @@ EXAMPLES: dict[str, tuple[str, ...]] = {
     "completion": ('eval "$(nebula completion bash)"', "nebula completion fish | source"),
 }  # fmt: skip
 """Path of the command (without `nebula`) → lines for a shell."""
-
-NUMBERS = ("integer", "integer range", "float", "float range")
-
-
-def with_examples(command: click.Command, path: str) -> click.Command:
-    """Add examples to the help of `command` and its subcommands, and write NUMBER for what numeric options take."""
-    lines = EXAMPLES.get(path)
-    if lines is not None:
-        command.epilog = "\b\n" + "\n".join(
-            (f"Example{'s' if len(lines) > 1 else ''}:", *(f"  {line}" for line in lines))
-        )
-    for parameter in command.params:
-        if isinstance(parameter, click.Option) and parameter.metavar is None and parameter.type.name in NUMBERS:
-            parameter.metavar = "NUMBER"
-    for name, each in getattr(command, "commands", {}).items():
-        with_examples(each, f"{path} {name}")
-    return command

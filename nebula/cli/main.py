@@ -4,8 +4,7 @@ import sys
 
 import click
 
-from nebula.cli.command_groups import LazyGroup
-from nebula.cli.examples import with_examples
+from nebula.cli.command_groups import LazyGroup, complete_help
 from nebula.cli.running import open_streams, run
 
 COMMANDS = {
@@ -115,7 +114,7 @@ def root() -> None:
     """Nebula: a distributed event-streaming server that speaks Apache Kafka's wire protocol."""
 
 
-with_examples(root, "")
+complete_help(root, "")
 
 
 def main() -> None:

@@ -61,7 +61,7 @@ class Coordinator:
     def alarm(self, group: Group, at: float) -> None:
         """All groups are ticked all the time."""
 
-    def grown(self, group: Group, nbytes: int, client_host: str = "") -> None:
+    def account_memory(self, group: Group, nbytes: int, client_host: str = "") -> None:
         """Ignore a group's growth."""
 
     def has_space(self, nbytes: int, client_host: str = "") -> bool:

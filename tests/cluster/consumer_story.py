@@ -95,7 +95,7 @@ class Coordinator:
     def alarm(self, group: ConsumerGroup, at: float) -> None:
         """Stories tick their group themselves."""
 
-    def grown(self, group: ConsumerGroup, nbytes: int, client_host: str = "") -> None:
+    def account_memory(self, group: ConsumerGroup, nbytes: int, client_host: str = "") -> None:
         self.nbytes += nbytes
 
     def has_space(self, nbytes: int, client_host: str = "") -> bool:

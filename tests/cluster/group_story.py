@@ -41,7 +41,7 @@ class World:
     def alarm(self, group: Group, at: float) -> None:
         """Stories tick their group themselves."""
 
-    def grown(self, group: Group, nbytes: int, client_host: str = "") -> None:
+    def account_memory(self, group: Group, nbytes: int, client_host: str = "") -> None:
         """Ignore a group's growth."""
 
     def has_space(self, nbytes: int, client_host: str = "") -> bool:

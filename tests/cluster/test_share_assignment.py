@@ -6,7 +6,8 @@ from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.cluster.groups.consumer import TopicIdPartition
 from nebula.cluster.groups.records import Committed
-from nebula.cluster.groups.share import ShareAssignment, ShareGroup, ShareGroupSettings, ShareHeartbeat
+from nebula.cluster.groups.share import ShareGroup, ShareGroupSettings, ShareHeartbeat
+from nebula.cluster.groups.share_assignment import ShareAssignment
 from nebula.cluster.shares.records import UNKNOWN
 from nebula.wire import errors
 from tests.cluster.consumer_story import Coordinator

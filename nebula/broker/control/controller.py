@@ -101,11 +101,11 @@ class Controller:
         """Whether applying is paused until an already scheduled reactor turn."""
         self.state = ClusterState()
         self.applied: Offset = 0
-        self._grown = 0
+        self._bytes_since_snapshot = 0
         """Bytes of the log that were applied since its start."""
         self._snapshot_size = 0
         self._encoding: tuple[Position, int, Iterator[bytes], list[bytes]] | None = None
-        """The snapshot being encoded: its position, how much of `_grown` it covers, the remaining parts,
+        """The snapshot being encoded: its position, how much of `_bytes_since_snapshot` it covers, the remaining parts,
         and the finished parts."""
         self._results: dict[Offset, Deferred[Result]] = {}
         self._asked: dict[Deferred[Any], NodeName] = {}
@@ -273,9 +273,9 @@ class Controller:
         """
         if self._encoding is None:
             position = self.replica.applied
-            if self._grown < max(at_least, self._snapshot_size) or position.offset != self.applied:
+            if self._bytes_since_snapshot < max(at_least, self._snapshot_size) or position.offset != self.applied:
                 return False
-            self._encoding = position, self._grown, self.state.encoded_parts(), []
+            self._encoding = position, self._bytes_since_snapshot, self.state.encoded_parts(), []
         position, covered, parts, made = self._encoding
         made += (new := list(islice(parts, SNAPSHOT_PARTS_AT_ONCE)))
         if len(new) == SNAPSHOT_PARTS_AT_ONCE:
@@ -283,7 +283,11 @@ class Controller:
         snapshot = b"".join(made)
         if not self.replica.begin_at(position, position.offset, b"", snapshot):
             return False
-        self._encoding, self._grown, self._snapshot_size = None, self._grown - covered, len(snapshot)
+        self._encoding, self._bytes_since_snapshot, self._snapshot_size = (
+            None,
+            self._bytes_since_snapshot - covered,
+            len(snapshot),
+        )
         return True
 
     def installed(self, start: StartRecord) -> None:
@@ -295,17 +299,17 @@ class Controller:
     def _begin_with(self, start: StartRecord) -> None:
         self.state = ClusterState.decode(start.snapshot) if start.snapshot else ClusterState()
         self._encoding = None
-        self.applied, self._grown, self._snapshot_size = start.position.offset, 0, len(start.snapshot)
+        self.applied, self._bytes_since_snapshot, self._snapshot_size = start.position.offset, 0, len(start.snapshot)
 
     # ── applying ────────────────────────────────────────────────────────────────────────────────────────────────────
 
     def committed(self, commit: Position) -> None:
         """Apply committed commands. A large backlog is spread over several reactor turns."""
-        until = self._grown + APPLY_BYTES
+        until = self._bytes_since_snapshot + APPLY_BYTES
         while self.applied < commit.offset:
             if self._resting:
                 return
-            if self._grown >= until:
+            if self._bytes_since_snapshot >= until:
                 self._resting = True
                 self._later(self._resume)
                 return
@@ -331,7 +335,7 @@ class Controller:
                     if record.offset >= self.applied and record.value is not None:
                         self._apply(record.offset, bytes(record.value))
             self.applied = max(self.applied, header.end_offset)
-            self._grown += header.size
+            self._bytes_since_snapshot += header.size
             at += header.size
 
     def _apply(self, offset: Offset, encoded: bytes) -> None:

@@ -296,7 +296,7 @@ class GroupShard(Shard):
             del self.groups[group.name], self.active[group.name]
             self.nbytes -= GROUP_OVERHEAD_BYTES + len(group.name) + group.nbytes
 
-    def grown(self, group: AnyGroup, nbytes: int, client_host: str = "") -> None:
+    def account_memory(self, group: AnyGroup, nbytes: int, client_host: str = "") -> None:
         """Account for a change in a group's memory use. Deleted groups are ignored."""
         if self.groups.get(group.name) is group:
             self.nbytes += nbytes

@@ -10,7 +10,7 @@ from functools import partial
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.apis.acls import MAX_ACLS_PER_REQUEST, parse_rule
-from nebula.broker.mirrors.comparison import Comparison, some
+from nebula.broker.mirrors.comparison import Comparison, abridge_names
 from nebula.broker.mirrors.sources import SourceClient
 from nebula.broker.security.clients.authentication import FIRST_USER
 from nebula.broker.security.clients.stored_credentials import parse_credential
@@ -109,7 +109,7 @@ async def copy_users(name: str, client: SourceClient, cluster: ClusterView, subm
                 await submit(credentials.get(mechanism) or DropCredential(user, mechanism))
         await mark_copies(name, submit, removed=[] if credentials else [copy_key("user", user)])
     text = "these users have other passwords at the source, or do not exist there. Check them in `nebula user list`"
-    return [f"{text}: {some(local_only)}"] if local_only else []
+    return [f"{text}: {abridge_names(local_only)}"] if local_only else []
 
 
 async def source_acls(client: SourceClient) -> list[Acl] | None:

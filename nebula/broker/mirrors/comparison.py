@@ -55,7 +55,7 @@ def checked_acceptance(values: object) -> list[str]:
     return list(map(str, values))
 
 
-def some(names: Iterable[object]) -> str:
+def abridge_names(names: Iterable[object]) -> str:
     """Join names for a message, and abbreviate a long list."""
     texts = sorted(set(map(str, names)))
     return join_names(
@@ -115,7 +115,7 @@ def _group_into_lines(obstacles: Iterable[Obstacle]) -> list[ObstacleStatus]:
     for each in obstacles:
         details.setdefault((each.kind, each.text), []).extend([each.detail] if each.detail else [])
     lines = [
-        text + (f": {some(names)}" if names else "") + (f" [{kind}]" if kind in ACCEPTABLE else "")
+        text + (f": {abridge_names(names)}" if names else "") + (f" [{kind}]" if kind in ACCEPTABLE else "")
         for (kind, text), names in details.items()
     ]
     kinds = [kind for kind, _text in details][:MAX_LINES]

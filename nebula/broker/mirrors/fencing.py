@@ -6,7 +6,7 @@ A fenced topic rejects producers and scheduled deliveries.
 from collections.abc import Sequence
 from functools import partial
 
-from nebula.broker.mirrors.comparison import some
+from nebula.broker.mirrors.comparison import abridge_names
 from nebula.broker.mirrors.sources import SourceClient, concurrently, describe_error
 from nebula.broker.mirrors.types import MirrorRefused
 from nebula.cluster.configs import FENCED, FENCED_BY
@@ -46,7 +46,7 @@ async def set_fence(
             raise MirrorRefused(
                 f"{SOURCE_HAS_NO_FENCE} at cluster level 7 can be fenced. Deny writes there with an ACL"
             )
-        raise MirrorRefused(f"the source has not changed {some(errors)} ({describe_error(first_error)})")
+        raise MirrorRefused(f"the source has not changed {abridge_names(errors)} ({describe_error(first_error)})")
 
 
 async def unfenced_topics(client: SourceClient, topics: Sequence[str]) -> list[str]:

@@ -11,7 +11,7 @@ from attrs import define
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.mirrors.access_copy import copy_key, mark_copies
-from nebula.broker.mirrors.comparison import Comparison, some
+from nebula.broker.mirrors.comparison import Comparison, abridge_names
 from nebula.broker.mirrors.sources import SourceClient, concurrently, describe_error
 from nebula.client.core.administration.admin import BROKER
 from nebula.cluster.commands import Command, EditConfigs
@@ -61,7 +61,7 @@ class GroupConfigCopy:
         for groups, difference in ((own & listed, "differ"), (own - listed, "have none")):
             if groups:
                 text = f"these groups keep configs that were set here, and {difference} at the source"
-                comparison.notes.append(f"{text}: {some(groups)}")
+                comparison.notes.append(f"{text}: {abridge_names(groups)}")
         if comparison.is_complete:
             await self._compare_defaults(comparison)
 

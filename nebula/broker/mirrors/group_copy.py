@@ -14,7 +14,7 @@ from nebula.broker.mirrors.calls import (
     apply_mirrored_queues,
     list_mirrored_groups,
 )
-from nebula.broker.mirrors.comparison import Comparison, ObstacleKind, Stillness, some
+from nebula.broker.mirrors.comparison import Comparison, ObstacleKind, Stillness, abridge_names
 from nebula.broker.mirrors.group_offsets import NOT_COPYING, OffsetFinding, SourceGroup, SourceOffset
 from nebula.broker.mirrors.queue_positions import SourcePosition
 from nebula.broker.mirrors.retry_copy import QueuePositions, RetryCopy
@@ -125,7 +125,7 @@ class GroupCopy:
             else:
                 comparison.add(*OBSTACLES[outcome], name, f"{name} ({example})")
         if moved:
-            comparison.notes.append(f"groups have committed here, and keep their offsets: {some(moved)}")
+            comparison.notes.append(f"groups have committed here, and keep their offsets: {abridge_names(moved)}")
         comparison.compared.append(total)
         if self._queues:
             comparison.compared.append(f"the positions of {format_count(len(self._queues), 'share group')}")
@@ -151,7 +151,7 @@ class GroupCopy:
         matching = [group for group in listing if self._matches(group.name)]
         if others := {group.name for group in listing}.difference(group.name for group in matching):
             text = "groups do not match --groups, so their positions here are missing or outdated"
-            comparison.notes.append(f"{text}: {some(others)}")
+            comparison.notes.append(f"{text}: {abridge_names(others)}")
         await self._read_queues([group for group in matching if group.kind == "share"], ends, comparison)
         groups = [group for group in matching if group.kind != "share"]
         unread = self._skipped(groups, ends, comparison)
@@ -219,7 +219,7 @@ class GroupCopy:
         self._ready = await self.retries.ready_positions(self._queues, retrying, ends, comparison)
         if waiting := [name for name, states in self._queues.items() if _awaits_dead_letters(states.values())]:
             text = "given-up jobs whose dead letters the source has not written will run again here"
-            comparison.notes.append(f"{text}: {some(waiting)}")
+            comparison.notes.append(f"{text}: {abridge_names(waiting)}")
 
     async def _apply_queues(self, ends: Mapping[TopicPartition, Offset], term: Term) -> list[OffsetFinding]:
         """Send the positions of share groups to their coordinators."""
@@ -254,7 +254,7 @@ class GroupCopy:
         holders = {node for topic in metadata.topics.values() for row in topic.replicas for node in row}
         if down := holders - metadata.nodes.keys():
             text = f"groups may be missing, because {reason}, and brokers are down there"
-            comparison.add("offsets", text, OFFSETS_TOPIC, some(down))
+            comparison.add("offsets", text, OFFSETS_TOPIC, abridge_names(down))
         else:
             comparison.notes.append(f"groups without a coordinator would not be noticed, because {reason}")
 

@@ -50,8 +50,8 @@ from nebula.broker.mirrors.comparison import (
     LASTING,
     NEEDS_FENCE,
     Comparison,
+    abridge_names,
     obstacle_status,
-    some,
 )
 from nebula.broker.mirrors.group_offsets import MirroredOffsets
 from nebula.broker.mirrors.polled_jobs import PolledJobs
@@ -624,7 +624,8 @@ class Mirrors(NodeService):
             if synchronizer.error and self._clock.seconds() - synchronizer.succeeded_at >= FAILING_S:
                 yield problem(name, f"topics and groups are not being copied: {synchronizer.error}", see_status)
             if synchronizer.switched_back:
-                text = f"topics are not copied since the switch back to the source: {some(synchronizer.switched_back)}"
+                names = abridge_names(synchronizer.switched_back)
+                text = f"topics are not copied since the switch back to the source: {names}"
                 yield {**problem(name, text, f"To copy them again, run `{_readopt_command(mirror)}`."), "fence": True}
             for topic, why in synchronizer.left_out.items():
                 yield problem(topic, f"topic {topic} is not mirrored: {why}", see_status)
@@ -685,7 +686,8 @@ def _fence_problems(topics: Iterable[Topic]) -> Iterator[HealthProblem]:
         problem = health_problem(
             ProblemKind.MIRROR,
             first,
-            f"These topics are fenced for the promotion of another cluster, and refuse producers: {some(fenced)}.",
+            "These topics are fenced for the promotion of another cluster, and refuse producers: "
+            f"{abridge_names(fenced)}.",
             "To follow that cluster, create a mirror of it here. If it has not taken over, open each topic, as with "
             f"`nebula topic alter {first} --unset {FENCED}`.",
         )

@@ -19,7 +19,7 @@ from nebula.broker.control.creation import TopicCreation, count_leaderships, pla
 from nebula.broker.control.view import ClusterView
 from nebula.broker.mirrors.calls import check_continuation
 from nebula.broker.mirrors.compaction_changes import CompactionChanges
-from nebula.broker.mirrors.comparison import Comparison, some
+from nebula.broker.mirrors.comparison import Comparison, abridge_names
 from nebula.broker.mirrors.sources import SourceClient, concurrently, describe_error
 from nebula.broker.mirrors.types import MirrorPeers, MirrorRefused
 from nebula.broker.process.clock import DatedClock
@@ -205,7 +205,7 @@ class TopicCopy:
             self.configs[name].error = failed[name]
         if promoted:
             text = "topics were promoted earlier, and stay open unless the mirror is created with --readopt"
-            comparison.notes.append(f"{text}: {some(promoted)}")
+            comparison.notes.append(f"{text}: {abridge_names(promoted)}")
         self.promoted, self.switched_back = promoted, await self._compare_promoted(promoted, comparison)
         if promoted.issuperset(matching) and not mirrored_topics(self._cluster.state.topics, self._name):
             nothing = f"no topic that the mirror may read at the source matches {self._mirror.topics!r}"
@@ -214,7 +214,9 @@ class TopicCopy:
             )
         fenced = [name for name, each in self.configs.items() if each.is_fenced]
         if fenced and not comparison.is_complete:  # a promotion compares completely, and reports its own fence
-            comparison.notes.append(f"the source refuses producers while these topics have {FENCED}: {some(fenced)}")
+            comparison.notes.append(
+                f"the source refuses producers while these topics have {FENCED}: {abridge_names(fenced)}"
+            )
         sources = self._mirrored(listing)
         self._compare_topics(listing, sources, comparison)
         self._note_leftovers(listing, sources, comparison)
@@ -243,7 +245,7 @@ class TopicCopy:
         ]
         if leftovers:
             text = "topics exist only here, and stay as they are. If they were deleted at the source, delete them here"
-            comparison.notes.append(f"{text}: {some(leftovers)}")
+            comparison.notes.append(f"{text}: {abridge_names(leftovers)}")
 
     async def _compare_promoted(self, promoted: set[str], comparison: Comparison) -> set[str]:
         """Report and return the promoted topics that the source has taken over again.
@@ -309,7 +311,7 @@ class TopicCopy:
             for note in (*copied.notes, *([UNTIERED] if is_untiered else [])):
                 topics.setdefault(note, []).append(name)
         left_out = [f"topic {name} is not mirrored: {why}" for name, why in self.left_out.items()]
-        return left_out + [f"{note}. Topics: {some(names)}" for note, names in sorted(topics.items())]
+        return left_out + [f"{note}. Topics: {abridge_names(names)}" for note, names in sorted(topics.items())]
 
     async def _copy_topic(
         self, source: KnownTopic, listing: Mapping[str, KnownTopic], load: dict[NodeName, int]

@@ -7,6 +7,7 @@ A group's coordinator is the leader of one partition of ``__consumer_offsets``, 
 - `idle`: the groups that are kept only for their offsets, and a summary of their positions.
 - `classic`: the protocol in which the members compute the assignment (JoinGroup, SyncGroup).
 - `assigned`: the common base of groups whose coordinator computes it: `consumer`, `share`, and `streams`.
+- `share_assignment`: the assignor of share groups.
 - `migration`: converts a running group between the classic and `consumer` protocols.
 - `rebalances`: why groups rebalanced. `description`: describes a group for display.
 - `group_error`: the exception for refused requests.

@@ -103,9 +103,9 @@ class GroupOffsets(dict[PartitionKey, Committed]):
     """A group's offsets, by topic and partition.
     `keep` and `drop` report by how many bytes the group grows or shrinks."""
 
-    def __init__(self, grown: Callable[[int], None]) -> None:
+    def __init__(self, account_memory: Callable[[int], None]) -> None:
         super().__init__()
-        self._account_memory = grown
+        self._account_memory = account_memory
         self.in_flight: Counter[PartitionKey] = Counter()
         """Offsets that are being committed or deleted right now. Deleting a group or a topic must consider them too."""
 
@@ -120,10 +120,10 @@ class GroupOffsets(dict[PartitionKey, Committed]):
         """Approximate memory use in bytes."""
         return total_size(self.values()) + self.waiting.nbytes
 
-    def move(self, grown: Callable[[int], None]) -> None:
-        """Transfer the offsets to another group, and report changes of their size to its `grown` from now on."""
+    def move(self, account_memory: Callable[[int], None]) -> None:
+        """Transfer the offsets to another group, and report changes of their size to that group from now on."""
         self._account_memory(-self.nbytes)
-        self._account_memory = grown
+        self._account_memory = account_memory
         self._account_memory(self.nbytes)
 
     def growth(self, rows: Mapping[PartitionKey, Committed]) -> int:
@@ -177,12 +177,12 @@ class OffsetsOwner(ABC):
     commits = True
     """Whether the group's members commit offsets."""
 
-    def __init__(self, name: str, grown: Callable[[int, str], None]) -> None:
-        """`grown` is called with each change in memory use and, if it concerns a member, that member's address."""
+    def __init__(self, name: str, account_memory: Callable[[int, str], None]) -> None:
+        """`account_memory` gets each change in memory use and, if it concerns a member, that member's address."""
         self.name = name
         self.nbytes = 0
         """The approximate memory use of the group's members and offsets, in bytes."""
-        self._on_growth = grown
+        self._on_growth = account_memory
         self.offsets = GroupOffsets(self._account_memory)
         self.since_ms = 0
         """The wall-clock time of the group's last record; 0 if it has none.

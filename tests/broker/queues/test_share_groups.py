@@ -11,7 +11,7 @@ from nebula.broker.health.monitoring.group_reports import GroupReports
 from nebula.broker.queues import dead_letters
 from nebula.broker.queues.led_partition import IDLE_S
 from nebula.cluster.commands import DeleteTopic
-from nebula.cluster.groups import share
+from nebula.cluster.groups import share, share_assignment
 from nebula.model import TopicPartition
 from nebula.records.batch import read_header, walk
 from nebula.records.compaction import filler_batch
@@ -354,7 +354,8 @@ class CallsTests(ShareGroupTestCase):
     def test_a_backlog_gets_all_members_of_a_large_group(self) -> None:
         """If this failed, workers would be idle while jobs wait in a partition that is assigned to another."""
         node, epochs = self.node, {}
-        self.patch(share, "MAX_PAIRS", 2)
+        for module in share, share_assignment:
+            self.patch(module, "MAX_PAIRS", 2)
         self.patch(node.clock, "wall_ms", lambda: 10**12)
         lag = LagWatch(node.groups, node.shares.states, node.cluster, node.replicas, node, node.clock)
 

@@ -1,7 +1,7 @@
 """The Produce API: validates batches and appends them. Each request has one Deferred, which fires when all its batches
 are committed.
 
-A request with one plain batch takes a shortcut (`client_sockets.py`), which leaves all unusual cases to this module.
+The fast path handles most requests (`client_sockets.py`), and leaves all unusual cases to this module.
 
 A topic that is being restored accepts backup batches at their original offsets. A producer sends base offset 0 and
 leaves the choice to the broker. A backup batch has the bitwise complement of its offset there (5 is written as -6), so

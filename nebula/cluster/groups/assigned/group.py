@@ -54,7 +54,7 @@ class AssignedGroup[AnyHeartbeat: MemberHeartbeat[Any, Any], AnyMember: Assigned
     kinds: ClassVar[RecordKinds]
 
     def __init__(self, name: str, host: AssignedGroupHost, roster: AssignedRoster[AnyMember, AnyUnit]) -> None:
-        super().__init__(name, partial(host.grown, self))
+        super().__init__(name, partial(host.account_memory, self))
         self._coordinator = host
         self.epoch = FIRST_EPOCH
         self.assignment_epoch = FIRST_EPOCH
@@ -594,7 +594,7 @@ class AssignedGroupHost(Protocol):
     def alarm(self, group: AssignedGroup[Any, Any, Any], at: float) -> None:
         """Call `group.tick` at the time `at`. Additional calls do no harm."""
 
-    def grown(self, group: AssignedGroup[Any, Any, Any], nbytes: int, client_host: str = "") -> None:
+    def account_memory(self, group: AssignedGroup[Any, Any, Any], nbytes: int, client_host: str = "") -> None:
         """Record that the group's memory has changed by `nbytes`, for a member at `client_host` or for offsets."""
 
     def has_space(self, nbytes: int, client_host: str = "") -> bool:

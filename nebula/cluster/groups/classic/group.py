@@ -52,7 +52,7 @@ class Group(OffsetsOwner):
     """A group with the classic protocol, in which one of the members computes the assignment."""
 
     def __init__(self, name: str, settings: GroupSettings, host: Host) -> None:
-        super().__init__(name, partial(host.grown, self))
+        super().__init__(name, partial(host.account_memory, self))
         self._settings = settings
         self._host = host
         self.state = EMPTY
@@ -627,7 +627,7 @@ class Host(Protocol):
     def alarm(self, group: Group, at: float) -> None:
         """Call `group.tick` at the time `at`. Additional calls do no harm."""
 
-    def grown(self, group: Group, nbytes: int, client_host: str = "") -> None:
+    def account_memory(self, group: Group, nbytes: int, client_host: str = "") -> None:
         """The group's memory has changed by `nbytes`, for a member at `client_host` or for offsets."""
 
     def has_space(self, nbytes: int, client_host: str = "") -> bool:

@@ -21,10 +21,10 @@ class Roster:
     The roster counts the supporters of each protocol, so a join costs the same in a group of 2 and of 2,000.
     """
 
-    def __init__(self, grown: Callable[[int, str], None] = lambda _bytes, _host: None) -> None:
-        """`grown` is called with the number of bytes by which the members' memory grows or shrinks,
+    def __init__(self, account_memory: Callable[[int, str], None] = lambda _bytes, _host: None) -> None:
+        """`account_memory` is called with the number of bytes by which the members' memory grows or shrinks,
         and with the client's address."""
-        self._account_memory = grown
+        self._account_memory = account_memory
         self.members: dict[str, GroupMember] = {}
         self.pending: dict[str, float] = {}
         """The expiry time of each member ID that was issued and is not used yet (KIP-394)."""
