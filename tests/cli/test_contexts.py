@@ -15,6 +15,7 @@ from twisted.trial.unittest import SynchronousTestCase
 from nebula.cli import cluster, context_files
 from nebula.client.core.connections.network import Address
 from nebula.errors import AuthenticationFailed, NoNodeAvailable
+from nebula.errors.client import ConnectionRefused, TLSExpected, no_node_available
 from tests.cli.running import Ran, nebula
 from tests.client.server import Server, certificate
 from tests.support.tiers import in_tier
@@ -257,7 +258,7 @@ class ContextTests(SynchronousTestCase):
 
         def reach(_brokers: Any) -> dict[str, str]:
             if not cluster.credentials():
-                raise NoNodeAvailable("no node could be reached (ConnectionRefused: …; TLSExpected: …)")
+                raise no_node_available([ConnectionRefused(), TLSExpected()])
             return cluster.credentials()
 
         self.patch(cluster, "_connect_to_any", reach)

@@ -29,6 +29,7 @@ from nebula.errors.client import (
     TimedOut,
     TLSExpected,
     from_kafka,
+    no_node_available,
 )
 from nebula.errors.permissions import denial_message
 from nebula.model import TopicPartition
@@ -300,10 +301,7 @@ class Cluster:
         if len(kinds) == 1:
             (kind,) = kinds
             return kind(_merge_error_texts(causes)) if issubclass(kind, ConnectError) else next(iter(causes.values()))
-        listed = "; ".join(f"{type(error).__name__}: {error.text or error.what}" for error in causes.values())
-        unavailable = NoNodeAvailable(f"no node could be reached ({listed or 'no time was left'})")
-        unavailable._causes = tuple(causes.values())
-        return unavailable
+        return no_node_available(list(causes.values()))
 
     def timeout(self, deadline: float) -> float:
         """The timeout of one request in a call with `deadline`."""
