@@ -1,5 +1,6 @@
 """Responses and records that a seek, a rebalance or an election has made obsolete."""
 
+from twisted.internet.defer import ensureDeferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.connections import apis
@@ -135,6 +136,11 @@ class ShareGroupTests(QueueCase):
         self.assertEqual(self.leaders.offered, [(3, 1)])
         self.records.resume()
         self.assertEqual([job.offset for job in self.result(self.records.poll(timeout=1.0))], [3])
+
+    def test_next_job_needs_no_lock(self):
+        """If this failed, a signal handler that closes the client could wait for the loop that it has interrupted."""
+        self.patch(self.core.group_members()[0]._source.backlog, "_lock", None)
+        self.assertEqual(self.successResultOf(ensureDeferred(anext(self.records))).offset, 2)
 
     def test_second_loop_does_not_accept_the_job_of_the_first(self):
         """If this failed, a job would be accepted while it runs."""

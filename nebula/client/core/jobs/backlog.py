@@ -85,13 +85,6 @@ class Backlog[PartitionT]:
             self._taken.add(job)
             return job
 
-    def put_back(self, job: FetchedJob[PartitionT]) -> None:
-        """Make a taken job ready again, because the program has not got it or is to get it again."""
-        with self._lock:
-            job.move(JobState.WAITING)
-            self._taken.remove(job)
-            heappush(self._ready, (job.number, job))
-
     def add_idle_handler(self, wake: Callable[[], object]) -> bool:
         """Call `wake` when a job may be ready, or the backlog is closed. Returns False if that is already the case."""
         with self._lock:

@@ -148,7 +148,7 @@ class FetchedJob[PartitionT]:
 TRANSITIONS = {
     WAITING: (TAKEN, JobState.PAUSED, SETTLED),  # paused: the partition's previous worker has committed a retry
     TAKEN: (RUNNING, JobState.RESCHEDULING, SETTLED),  # rescheduling: it is another worker's retry
-    RUNNING: (WAITING, TAKEN, JobState.RESCHEDULING, SETTLED),  # back: a loop or Celery has only prefetched it
+    RUNNING: (TAKEN, JobState.RESCHEDULING, SETTLED),  # taken: Celery has only prefetched it
     JobState.RESCHEDULING: (JobState.PAUSED, SETTLED),
     JobState.PAUSED: (JobState.RESUMED, SETTLED),
     JobState.RESUMED: (TAKEN, SETTLED),

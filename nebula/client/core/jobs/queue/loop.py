@@ -5,19 +5,21 @@ Rules:
 1. A job is finished when the program asks for the next one, polls again or commits, and its outputs are stored.
 2. Jobs are fetched only while the program waits for some: as many as it has recently processed in `WORK_S`.
 3. A job that the program still has when its member leaves is not acknowledged, so the leader counts a crash.
-4. The program's thread and the core share these collections without a lock. Whoever removes a job settles it.
+4. The program's thread takes no lock, because a signal handler can interrupt it and wait for the core. Whoever removes
+   a job from one of the loop's collections settles it.
 """
 
 import math
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.consuming.consumer import DEFAULT_MAX_RECORDS
 from nebula.client.core.consuming.starts import Start
-from nebula.client.core.jobs.job import FINISHED, RETURNED, JobOutcome
+from nebula.client.core.jobs.job import FINISHED, RETURNED, TAKEN, JobOutcome
 from nebula.client.core.jobs.queue.acknowledgements import JobKey, JobPosition, QueueJob
 from nebula.client.core.jobs.queue.fetcher import LOCKS_LOST, JobFetcher
 from nebula.client.core.jobs.queue.member import FLUSH_POLL_S, ShareGroupConsumer
@@ -66,7 +68,7 @@ class JobOutputs(NamedTuple):
 
 
 @dataclass(eq=False)
-class Receipt:
+class AwaitedAcknowledgements:
     """The acknowledgements for which a call waits."""
 
     missing: set[JobKey]
@@ -83,12 +85,14 @@ class QueueLoop(ShareGroupConsumer):
         self, cluster: Cluster, name: str, group: str, topics: Sequence[str], publisher: Publisher, **options: Any
     ) -> None:
         super().__init__(cluster, name, group, topics, **options)
+        self._unstarted: deque[QueueJob] = deque()
+        """The jobs that the loop has taken from the source, and that the program gets next."""
         self._held: dict[tuple[object, ...], QueueJob] = {}
         """The jobs that the program has, by topic, partition and offset."""
         self._processed: deque[QueueJob] = deque()
         """The jobs that the program has finished, and that may wait for their outputs."""
         self._unconfirmed: deque[JobOutputs] = deque()
-        self._receipts: list[Receipt] = []
+        self._awaited: list[AwaitedAcknowledgements] = []
         self._calls = 0
         """The releases and rejections in progress."""
         self._wanted = MAX_RECORDS_AT_ONCE
@@ -98,19 +102,20 @@ class QueueLoop(ShareGroupConsumer):
         source_options = SourceOptions(1, None, 1, stop_timeout=0.0, slots=LoopSlots(self._capacity))
         # With a scheduler of its own, a job that runs alone cannot block another loop that runs inside this one.
         self._source = QueueSource(cluster, self, source_options, JobScheduler(cluster), publisher)
-        self._source.on_delivery, self.fetcher.on_acknowledged = self._note_delivery, self._note_acknowledged
+        self._source.on_delivery, self.fetcher.on_acknowledged = self._take_jobs, self._note_acknowledged
         self.waits_for_group_kind = True
 
     # Fetching.
 
     @property
-    def _takes_jobs(self) -> bool:
+    def _is_reading(self) -> bool:
         return not (self._is_leaving or self._is_leaving_until_polled)
 
     def _capacity(self) -> int:
-        return min(self._wanted, self._jobs_per_fetch) if self._takes_jobs and not self._source.ready else 0
+        return min(self._wanted, self._jobs_per_fetch) if self._is_reading and not self._unstarted else 0
 
-    def _note_delivery(self, jobs: list[QueueJob]) -> None:
+    def _take_jobs(self, jobs: list[QueueJob]) -> None:
+        self._unstarted.extend(iter(self._source.take, None))
         self._delivered, self._delivered_at = self._delivered + len(jobs), self._loop.now
 
     def _ask_for_jobs(self, max_records: int) -> None:
@@ -121,13 +126,21 @@ class QueueLoop(ShareGroupConsumer):
 
     def tick(self) -> None:
         """Accept the jobs whose outputs are stored, and return the overdue ones. Errors wait for the next poll."""
-        if not self._takes_jobs:
-            self._source.backlog.drop(lambda _job: True)
-        elif self._loop.now - self._delivered_at >= OVERDUE_S and self._source.ready:
+        if not self._is_reading:
+            self._return_unstarted(lambda _job: True)
+        elif self._loop.now - self._delivered_at >= OVERDUE_S and self._unstarted:
             # Where each release counts as a delivery, repeated ones would have the jobs given up.
-            self._source.backlog.drop(lambda job: self.fetcher.can_return_jobs or job.record.deliveries == 1)
+            self._return_unstarted(lambda job: self.fetcher.can_return_jobs or job.record.deliveries == 1)
             self._wanted, self._jobs_per_fetch, self._delivered = 0, 1, 0
         self._collect()
+
+    def _return_unstarted(self, may_return: Callable[[QueueJob], bool]) -> None:
+        with suppress(IndexError):  # the program has taken some meanwhile
+            for _ in range(len(self._unstarted)):
+                if may_return(job := self._unstarted.popleft()):
+                    self._source.settle(job, RETURNED)
+                else:
+                    self._unstarted.append(job)
 
     # Handing out jobs.
 
@@ -139,12 +152,12 @@ class QueueLoop(ShareGroupConsumer):
             self.give_back([job.message for job in self._held.values()])
             for each in self.positions.values():
                 each.given, each.again = None, False
-        if self._has_raised and self._source.ready:
+        if self._has_raised and self._unstarted:
             self._has_raised, self.has_timed_out, self.polled_at = False, False, self._loop.now
         else:
             super().poll(0, mark=False)  # it raises the errors of the partitions
         records: list[Message] = []
-        while self._takes_jobs and len(records) < (max_records if mark else 1) and (position := self._start_next()):
+        while self._is_reading and len(records) < (max_records if mark else 1) and (position := self._start_next()):
             records.append(position.given_job.message)
         if not mark:
             self.give_back(records)
@@ -159,7 +172,11 @@ class QueueLoop(ShareGroupConsumer):
     def _start_next(self) -> JobPosition | None:
         """Give the program the next job that still has its lock, and return its partition. Any thread may call this."""
         source, fetcher = self._source, self.fetcher
-        while (job := source.take()) is not None:
+        while True:
+            try:
+                job = self._unstarted.popleft()
+            except IndexError:
+                return None
             record = job.record
             position = fetcher.positions.get(record[:2])  # type: ignore[call-overload]  # equal to a TopicPartition
             if position is not None and not position.paused and source.start(job, self._loop.now):
@@ -167,7 +184,6 @@ class QueueLoop(ShareGroupConsumer):
                 position.handed = record.offset + 1
                 return position  # type: ignore[no-any-return]
             source.settle(job, RETURNED)
-        return None
 
     def one_by_one(self) -> Iterator[Message | None]:
         """Yield the fetched jobs, as `nebula.client.core.consuming.consumer.one_by_one` yields records."""
@@ -193,9 +209,10 @@ class QueueLoop(ShareGroupConsumer):
 
     def give_back(self, records: list[Message]) -> None:
         """Like `Consumer.give_back`. The jobs stay acquired by this member."""
-        for record in records:
+        for record in reversed(records):
             if (job := self._held.pop(record[:3], None)) is not None:
-                self._source.backlog.put_back(job)
+                job.move(TAKEN)
+                self._unstarted.appendleft(job)
 
     def seek(self, tp: TopicPartition, start: Start) -> None:
         """:raises InvalidArgument: always, because the partition leaders decide which records a member gets."""
@@ -271,7 +288,7 @@ class QueueLoop(ShareGroupConsumer):
         if any(job.has_lost_lock for job in jobs):
             raise CommitFailed(f"records {REDELIVERY}: this member has lost their locks")
         keys = {(job.partition, job.record.offset) for job in jobs} | self.fetcher.unconfirmed_jobs()
-        await self._wait_for_receipt(keys, "records", deadline)
+        await self._wait_until_applied(keys, "records", deadline)
 
     async def release(self, record: Message, delay: float, deadline: float) -> None:
         """Give a job back: some member gets it again, after `delay` seconds at the earliest.
@@ -310,23 +327,23 @@ class QueueLoop(ShareGroupConsumer):
             self._source.collect()
         if not is_locked:
             raise CommitFailed(lost)
-        await self._wait_for_receipt({(job.partition, record.offset)}, what, deadline)
+        await self._wait_until_applied({(job.partition, record.offset)}, what, deadline)
 
-    async def _wait_for_receipt(self, keys: set[JobKey], what: str, deadline: float) -> None:
+    async def _wait_until_applied(self, keys: set[JobKey], what: str, deadline: float) -> None:
         """Wait until leaders have applied these jobs' acknowledgements. :raises CommitFailed: they have not."""
-        self._receipts.append(receipt := Receipt(keys, self._loop.promise()))
+        self._awaited.append(awaited := AwaitedAcknowledgements(keys, self._loop.promise()))
         try:
-            while receipt.missing and not receipt.refusal:
-                if self.closed is not None or self._loop.now >= deadline or not self._is_sending(receipt.missing):
+            while awaited.missing and not awaited.refusal:
+                if self.closed is not None or self._loop.now >= deadline or not self._is_sending(awaited.missing):
                     raise CommitFailed(f"{what} {REDELIVERY}: the leader has changed or did not respond")
-                receipt.changed = self._loop.promise()
-                timer = self._loop.at(min(deadline, self._loop.now + PROBE_S), receipt.changed.resolve, None)
-                await receipt.changed
+                awaited.changed = self._loop.promise()
+                timer = self._loop.at(min(deadline, self._loop.now + PROBE_S), awaited.changed.resolve, None)
+                await awaited.changed
                 timer.cancel()
         finally:
-            self._receipts.remove(receipt)
-        if receipt.refusal:
-            refusal = from_kafka(receipt.refusal, f"records of group {self.coordinator.group!r}")
+            self._awaited.remove(awaited)
+        if awaited.refusal:
+            refusal = from_kafka(awaited.refusal, f"records of group {self.coordinator.group!r}")
             raise CommitFailed(f"{what} {REDELIVERY}: {refusal.text}: {refusal.what}") from refusal
 
     def _is_sending(self, keys: set[JobKey]) -> bool:
@@ -337,7 +354,7 @@ class QueueLoop(ShareGroupConsumer):
         return is_in_flight or not keys.isdisjoint(queued | fetcher.unconfirmed_jobs())
 
     def _note_acknowledged(self, sent: Acknowledgements, codes: Mapping[IdentifiedPartition, int]) -> None:
-        for receipt in self._receipts:
+        for awaited in self._awaited:
             for partition, batches in sent.items():
                 keys = {
                     (partition, offset)
@@ -346,10 +363,10 @@ class QueueLoop(ShareGroupConsumer):
                     for offset in range(batch["first_offset"], batch["last_offset"] + 1)
                 }
                 if not (code := codes.get(partition, errors.NONE)):
-                    receipt.missing -= keys
-                elif code not in LOCKS_LOST and not keys.isdisjoint(receipt.missing):  # else the next leader may accept
-                    receipt.refusal = code
-            receipt.changed.resolve(None)
+                    awaited.missing -= keys
+                elif code not in LOCKS_LOST and not keys.isdisjoint(awaited.missing):  # else the next leader may accept
+                    awaited.refusal = code
+            awaited.changed.resolve(None)
 
     # Leaving.
 
@@ -399,4 +416,5 @@ class QueueLoop(ShareGroupConsumer):
 
     def close(self) -> None:
         super().close()
+        self._unstarted.clear()
         self._source.close()
