@@ -69,12 +69,10 @@ class QueueEffects:
         self.assertEqual(len(self.starts(lambda name: broker.delay_response(0.3, group=name))[:-1]), 1)
         started, finished = self.starts(lambda name: broker.pause(0.3, group=name))
         self.assertGreater(finished - started, 0.3)
-        self.assertEqual(len(self.starts(lambda name: broker.restart(group=name))[:-1]), self.starts_with_a_restart)
+        self.assertEqual(len(self.starts(lambda name: broker.restart(group=name))[:-1]), 1)
 
 
 class LoopTests(QueueEffects, SynchronousTestCase):
-    starts_with_a_restart = 2
-
     def work(self, name, handle, stop):
         while not stop.is_set():
             with (
@@ -86,9 +84,6 @@ class LoopTests(QueueEffects, SynchronousTestCase):
 
 
 class RunTests(QueueEffects, SynchronousTestCase):
-    starts_with_a_restart = 1
-    """The new leader waits for the late acceptance."""
-
     def work(self, name, handle, stop):
         self.client.run(handle, name, group=name, protocol="share", stop=stop)
 
@@ -104,8 +99,6 @@ class RunTests(QueueEffects, SynchronousTestCase):
 
 
 class CeleryTests(QueueEffects, SynchronousTestCase):
-    starts_with_a_restart = 1
-
     def setUp(self):
         super().setUp()
         self.patch(namespace, "_namespaces", {})
