@@ -21,6 +21,7 @@ from nebula.client.serialization.instances import check_target
 from nebula.client.serialization.model_schemas import DEFINITIONS, inlined
 from nebula.client.serialization.models import json_bytes, json_default
 from nebula.client.serialization.overlaps import check_readable, key_types
+from nebula.client.serialization.pydantic_models import is_root_model
 from nebula.errors.client import InvalidArgument
 from nebula.records.branches import BRANCH_KEY
 
@@ -55,7 +56,7 @@ def members_of(hint: Any, kind: str | None) -> list[ValueForm]:
             "pass a .proto file's text or generated classes, or use kind='json' or kind='avro'"
         )
     for each in members if members[1:] else ():
-        if each.kind is Kind.TYPED_DICT or _is_root_model(each):
+        if each.kind is Kind.TYPED_DICT or is_root_model(each.cls):
             raise InvalidArgument(f"a value of {each} does not show its class: use a dataclass or a model with fields")
         if sum(other.cls.__name__ == each.cls.__name__ for other in members) > 1:
             raise InvalidArgument(
@@ -63,10 +64,6 @@ def members_of(hint: Any, kind: str | None) -> list[ValueForm]:
                 "give each event type a class with a name of its own"
             )
     return sorted(members, key=lambda each: each.cls.__name__)
-
-
-def _is_root_model(form: ValueForm) -> bool:
-    return getattr(form.cls, "__pydantic_root_model__", False)
 
 
 def union_writer(writers: Mapping[type, Callable[[Any], bytes]], adds_name: bool) -> Callable[[Any], bytes]:
@@ -231,7 +228,7 @@ class AvroSchemaBuilder:
                 return {"type": "map", "values": self.type(form.parts[1], path)}
             case Kind.UNION if form not in self._within:
                 return self._union(form, path)
-            case Kind.DATACLASS | Kind.PYDANTIC if isinstance(form.cls, type) and not _is_root_model(form):
+            case Kind.DATACLASS | Kind.PYDANTIC if isinstance(form.cls, type) and not is_root_model(form.cls):
                 return self._record(form) if _check_name(self._named, form) else form.cls.__name__
         name = "a type" if form.kind is Kind.OPAQUE else f"the type {form},"
         raise InvalidArgument(f"{path} has {name} from which no Avro type follows: use kind='json', or pass a schema")

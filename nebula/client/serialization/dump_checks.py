@@ -18,7 +18,7 @@ from types import NoneType, UnionType
 from typing import Any, Union, get_args, get_origin
 from uuid import UUID
 
-from nebula.client.serialization.pydantic_models import CACHED_CLASSES
+from nebula.client.serialization.pydantic_models import CACHED_CLASSES, is_root_model
 from nebula.client.serialization.text_forms import as_text
 
 MASK = "**********"
@@ -107,7 +107,7 @@ class Layout:
     """The fields that a dataclass or model writes."""
 
     def __init__(self, cls: Any, written: dict[str, Any]) -> None:
-        self.is_root = getattr(cls, "__pydantic_root_model__", False)
+        self.is_root = is_root_model(cls)
         """Whether the class is a `RootModel`, which is stored as its root value."""
         self.attributes = {name: name for name in written} | {
             getattr(each, "serialization_alias", None) or getattr(each, "alias", None) or name: name
