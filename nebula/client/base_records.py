@@ -264,7 +264,7 @@ class BaseRecords:
         :raises nebula.errors.CommitFailed: this member no longer holds the record.
         """
         queue = await self._share_consumer_for(record)
-        with self._settling("release", record):
+        with self._settling("release", record), queue.reserve(record):
             await self._host.run(lambda deadline: queue.release(record, delay, deadline), None)
 
     @call
@@ -274,7 +274,7 @@ class BaseRecords:
         :raises nebula.errors.CommitFailed: this member no longer holds the record.
         """
         queue = await self._share_consumer_for(record)
-        with self._settling("reject", record):
+        with self._settling("reject", record), queue.reserve(record):
             await self._host.run(lambda deadline: queue.reject(record, deadline), None)
 
     async def _share_consumer_for(self, record: Message) -> QueueLoop:

@@ -142,6 +142,13 @@ class ShareGroupTests(QueueCase):
         self.patch(self.core.group_members()[0]._source.backlog, "_lock", None)
         self.assertEqual(self.successResultOf(ensureDeferred(anext(self.records))).offset, 2)
 
+    def test_release_that_is_not_awaited(self):
+        """If this failed, a job would be accepted because the loop has gone on before the core has run its release."""
+        job = self.core.group_members()[0].positions[STARS].given
+        released, following = self.records.release(job), ensureDeferred(anext(self.records))
+        self.assertEqual((self.acknowledged(), self.successResultOf(following).offset), ([(1, RELEASE, {})], 2))
+        self.successResultOf(released)
+
     def test_second_loop_does_not_accept_the_job_of_the_first(self):
         """If this failed, a job would be accepted while it runs."""
         self.core.group_members()[0].poll(mark=False)

@@ -12,7 +12,7 @@ Rules:
 import math
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -89,6 +89,8 @@ class QueueLoop(ShareGroupConsumer):
         """The jobs that the loop has taken from the source, and that the program gets next."""
         self._held: dict[tuple[object, ...], QueueJob] = {}
         """The jobs that the program has, by topic, partition and offset."""
+        self._reserved: dict[tuple[object, ...], QueueJob] = {}
+        """The jobs whose release or rejection is on its way to the core."""
         self._processed: deque[QueueJob] = deque()
         """The jobs that the program has finished, and that may wait for their outputs."""
         self._unconfirmed: deque[JobOutputs] = deque()
@@ -290,6 +292,18 @@ class QueueLoop(ShareGroupConsumer):
         keys = {(job.partition, job.record.offset) for job in jobs} | self.fetcher.unconfirmed_jobs()
         await self._wait_until_applied(keys, "records", deadline)
 
+    @contextmanager
+    def reserve(self, record: Message) -> Iterator[None]:
+        """Keep a job from being finished by a loop that does not wait for its release or rejection. The program's
+        thread calls this."""
+        if (job := self._held.pop(record[:3], None)) is not None:
+            self._reserved[record[:3]] = job
+        try:
+            yield
+        finally:
+            if job is not None and self._reserved.pop(record[:3], None) is not None:
+                self._held[record[:3]] = job
+
     async def release(self, record: Message, delay: float, deadline: float) -> None:
         """Give a job back: some member gets it again, after `delay` seconds at the earliest.
 
@@ -311,8 +325,7 @@ class QueueLoop(ShareGroupConsumer):
             raise self.closed
         what = f"{TopicPartition(record.topic, record.partition)}, offset {record.offset}"
         lost = f"{what} is no longer acquired by this member: it was acknowledged, or its lock may have expired"
-        # The job is removed first, because a program that does not wait for this call would finish it.
-        if (job := self._held.pop(record[:3], None)) is None:
+        if (job := self._reserved.pop(record[:3], None) or self._held.pop(record[:3], None)) is None:
             raise CommitFailed(lost)
         self._calls, job.delay, settled_as = self._calls + 1, delay, JobOutcome.RELEASED
         try:
