@@ -93,6 +93,9 @@ class MonitoringTests(ThreeNodes):
         self.assertIn(
             "nebula_tier_disk_full_seconds{", missing.pop("Upload delay: until the disk is full: {{instance}}")
         )
+        # This one needs half a day of growth, which `tests.broker.upkeep.test_growth` plays.
+        forecast = missing.pop("Full disks and corrupt replicas by node: days until it is full: {{instance}}")
+        self.assertIn("nebula_disk_full_seconds{", forecast)
         with NebulaClient(self.cluster.bootstrap) as client:
             client.create_topic("orders", configs={"remote.storage.enable": "true", "nebula.tier.upload.ms": "1000"})
             client.publish("orders", "k", "v")

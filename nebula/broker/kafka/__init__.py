@@ -8,7 +8,7 @@ of a class in `apis` or `shares`, and receives a `Caller`. Handlers raise except
 - `server`: client connections and response ordering. `connection`: the interface that other modules use.
   `connection_limits`: connection counts, timeouts and shutdown. `request_memory`: the memory of large requests.
   `client_sockets`: clients on the fast path, and pending responses. `revocations`: whose grants a change withdraws.
-  `response_memory`: the memory of all responses.
+  `divided_requests`: finishes a request that the fast path has begun. `response_memory`: the memory of all responses.
 - `request_checks`: the ACLs that each API requires, and the response to a denied request.
   `quotas`: usage per client, and throttling.
 - `operations`: reports and orders, which have no Kafka API. `audited_changes`: what each API has changed.

@@ -215,7 +215,7 @@ ROWS = (WELL, PanelRow("Produce and fetch", (
         (f"nebula_disk_full{{{NODE}}}", "full: {{instance}}"),
         (f"nebula_disk_full_seconds{{{NODE}}} / 86400", "days until it is full: {{instance}}"),
         (f"nebula_log_damaged{{{NODE}}}", "corrupt replicas: {{instance}}"),
-    ), "Both should be zero."),
+    ), "Full disks and corrupt replicas should be zero. The days appear while topics keep growing."),
     Panel("Background backlogs", "short", (
         (f"nebula_backlog{{{NODE}}}", "{{work}}: {{instance}}"),
     ), "Logs, segments, replicas or files that wait. Each backlog should return to zero."),

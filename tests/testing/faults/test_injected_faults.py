@@ -500,6 +500,7 @@ class ClockTests(BrokerCase):
         """If this failed, records would expire too early or only minutes later,
         or a live member would lose its partitions."""
         self.publish("a")
+        self.client.alter_topic_configs("t", {"retention.ms": timedelta(days=7)})
         with self.consumer(auto_commit=False) as records:
             next(records)
             records.commit()
