@@ -13,6 +13,7 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from itertools import islice
+from time import time
 from typing import Any, NamedTuple
 
 from nebula.backup.catalog import BackupFailed
@@ -46,11 +47,13 @@ from nebula.broker.disk.offline import (
 from nebula.client.core.values import KeptTime
 from nebula.cluster.admission import Admission
 from nebula.cluster.config_edits import INHERITED
-from nebula.cluster.configs import DEFINITIONS, BadConfig, effective_config, validate_configs
+from nebula.cluster.configs import DEFINITIONS, FORMER_PARTITIONS, BadConfig, effective_config, validate_configs
 from nebula.cluster.equality import config_differences, missing_partitions, named_schemas, without_closing_configs
+from nebula.cluster.former_partitions import former_counts, former_counts_config
 from nebula.cluster.state import ClusterState
 from nebula.cluster.topics import INTERNAL
 from nebula.errors.words import format_count
+from nebula.levels import ELEVENTH
 from nebula.model import Offset, TopicPartition
 from nebula.records.committed_progress import WorkerCommit
 from nebula.records.record import Record
@@ -304,7 +307,9 @@ class Rescue:
                 continue
             for key, value in config_differences(self._overrides(name), configs).items():
                 self.notes.append(f"{name}: -c changes {key} from {configs.get(key)} to {value}, for all its records")
-            if lacking := config_differences(planned.limits | planned.configs, configs | self._overrides(name)):
+            lacking = config_differences(planned.limits | planned.configs, configs | self._overrides(name))
+            lacking.pop(FORMER_PARTITIONS, None)  # `_prepare_topic` adds them
+            if lacking:
                 listed = ", ".join(f"{key}={value}" for key, value in sorted(lacking.items()))
                 self.notes.append(f"{name} exists already, and keeps its configs, instead of {listed}")
         if skipped := [name for name in self._topics if self._overrides(name) != self._configs]:
@@ -494,8 +499,12 @@ class Rescue:
             own = {key: value for key, value in configs.items() if key not in VALIDATION_CONFIGS}
             writer.create_topic(name, count, -1, own, {**self._overrides(name), **_temporary_configs(name)})
             return
-        if missing_partitions(count, cluster.partition_count(name)):
+        if missing_partitions(count, actual := cluster.partition_count(name)):
             cluster.client.add_partitions(name, count)
+        # The records keep their partitions, so a repeated ID must also be looked up by the source's counts.
+        counts = former_counts(configs) | ({count: int(time() * 1000)} if count < actual else {})
+        if counts and cluster.level() >= ELEVENTH:
+            cluster.set_configs(name, former_counts_config(counts, former_counts(cluster.own_configs(name))))
         if self._overrides(name) and name not in self._interrupted:
             cluster.set_configs(name, self._overrides(name))
 

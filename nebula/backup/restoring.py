@@ -40,11 +40,12 @@ from nebula.backup.tier_references import (
     lost_ends,
     never_uploaded,
     unkept_records,
+    with_former_counts,
 )
 from nebula.backup.waiting_retries import retries_to_restore
 from nebula.client.core.records.committed_batches import batch_for_restore
 from nebula.cluster.config_edits import topic_defaults
-from nebula.cluster.configs import ORDINARY, RESTORING, UNRECONCILED, effective_config
+from nebula.cluster.configs import FORMER_PARTITIONS, ORDINARY, RESTORING, UNRECONCILED, effective_config
 from nebula.cluster.equality import (
     LogSide,
     RecordDifference,
@@ -56,6 +57,7 @@ from nebula.cluster.equality import (
     records_between,
 )
 from nebula.errors.client import ClientError, InvalidConfig, OutOfOrderSequence
+from nebula.levels import ELEVENTH
 from nebula.model import Offset, TopicPartition
 from nebula.records.record import Record, build_batch
 from nebula.records.retries import GROUP_CONFIG, without_owner
@@ -341,6 +343,9 @@ class Restorer:
             # New partitions may have no objects yet.
             count = max([max(final_ends, default=0) + 1, *(each.partitions for each in descriptions.values())])
             current.topic.partitions.extend([(0, 0)] * (count - len(current.topic.partitions)))
+            current = current._replace(
+                topic=with_former_counts(current.topic, before, descriptions, int(time() * 1000))
+            )
             # A restore point is whole without the records that were written after it.
             (current.expired if before.sealed_from else current.lost).extend(
                 never_uploaded(name, current.topic, descriptions, final_ends)
@@ -714,6 +719,8 @@ def _applicable_configs(own: dict[str, str], topic: TopicToRestore, cluster: Clu
     """A topic's configs, without those that its new name rules out, or that Kafka lacks."""
     if ORDINARY in own and (not target_of(topic.into) or not cluster.level()):
         own = {key: value for key, value in own.items() if key != ORDINARY}
+    if FORMER_PARTITIONS in own and cluster.level() < ELEVENTH:
+        own = {key: value for key, value in own.items() if key != FORMER_PARTITIONS}
     if GROUP_CONFIG in own and (topic.into != topic.name or not cluster.has_retry_owners()):
         own = without_owner(own)
     return own

@@ -25,6 +25,7 @@ from nebula.buckets import ObjectMissing, StoredObject
 from nebula.client.core.records.committed_batches import committed_between
 from nebula.cluster.cleaning import RetentionConfig
 from nebula.cluster.config_edits import topic_defaults
+from nebula.cluster.former_partitions import former_counts, former_counts_config
 from nebula.model import DecodeError, Offset
 from nebula.records.batch import Header
 from nebula.records.tier_metadata import (
@@ -345,6 +346,21 @@ def current_topic(
             _explain(result, f"{name}-{number}", (deleted, start), deleted, expires)
         result.topic.partitions.append((start, end))
     return result
+
+
+def with_former_counts(
+    topic: CatalogTopic, saved: CatalogTopic, descriptions: Mapping[int, PartitionDescription], now_ms: int
+) -> CatalogTopic:
+    """A topic that the tier has extended, with the partition counts that it has had since it was `saved`.
+    Without them, a repeated ID would be stored again in a new partition."""
+    known = [
+        (len(saved.partitions), saved.configs),
+        *((each.partitions, each.configs) for each in descriptions.values()),
+    ]
+    counts = [former_counts(configs) for _count, configs in known]
+    if (latest := max(count for count, _configs in known)) < len(topic.partitions):  # newer descriptions are lost
+        counts.append({latest: now_ms})
+    return replace(topic, configs=topic.configs | former_counts_config(*counts))
 
 
 def lost_ends(

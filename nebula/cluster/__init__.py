@@ -11,6 +11,7 @@ its own memory. Nothing here uses a peer, a clock or a disk: a command's effect 
   and how a partition's row changes while replicas move.
 - `configs`, `group_configs`, `config_edits`: the configs of topics and groups, and changes of them. `config_units`,
   `config_deletions` and `config_reference` parse their units, warn of changes, and write their page.
+- `former_partitions`: the partition counts that a topic had earlier.
 - `results`: what commands return. `access`: users, ACLs, quotas and tokens.
 - `admission`: which batches a topic accepts. `json_forms`: commands and snapshots are read by their types.
 - `mirrors`: the mirrors of other clusters. `equality`: when a copy is equal to its source.

@@ -17,8 +17,10 @@ from nebula.backup.places import BackupBucket
 from nebula.backup.restore_points import list_restore_points, prune
 from nebula.backup.restoring import MAX_CONCURRENT_PARTITIONS, Restorer, TopicToRestore
 from nebula.backup.tier_recovery import restore_plan
-from nebula.backup.tier_references import CurrentTopic, TierChunk, TierListing, current_topic
+from nebula.backup.tier_references import CurrentTopic, TierChunk, TierListing, current_topic, with_former_counts
 from nebula.buckets import ObjectMissing, StoredObject
+from nebula.cluster.configs import FORMER_PARTITIONS
+from nebula.levels import ELEVENTH
 from nebula.records.batch import walk
 from nebula.records.compaction import filler_batch
 from nebula.records.record import build_batch
@@ -263,7 +265,7 @@ class ReferenceTests(SynchronousTestCase):
 
     def reported(self, name: str = "clicks", tier_only: bool = False) -> tuple[str, str]:
         """Restore one topic into an empty cluster. Return the missing ranges that it names, and its notes."""
-        self.cluster = cluster = mock.Mock(**{"client.topics.return_value": []})
+        self.cluster = cluster = mock.Mock(**{"client.topics.return_value": [], "level.return_value": ELEVENTH})
         catalog = restore_plan(self.place, None, tier_only, asked=[name]).catalog
         restorer = Restorer(cluster, self.place, catalog, latest=True)
         restorer.check_topics([TopicToRestore(name, name)])
@@ -434,3 +436,26 @@ class ReferenceTests(SynchronousTestCase):
         self.assertEqual(prune(self.place, 1), 2)
         self.assertLessEqual({self.first, self.second, third}, set(self.store.objects))
         self.assertEqual(verify_backup(self.place, lambda _count: None), 33)
+
+
+class FormerCountTests(SynchronousTestCase):
+    def test_counts_since_the_backup(self) -> None:
+        """If this failed, a restored topic would store a repeated ID again in a partition that the backup lacks."""
+        saved = CatalogTopic(TOPIC_ID, 1, {FORMER_PARTITIONS: "1@10"}, [(0, 0)] * 2)
+        described = PartitionDescription(
+            topic="t",
+            partitions=3,
+            replicas=1,
+            configs={FORMER_PARTITIONS: "2@20"},
+            log_start=0,
+            uploaded=0,
+            revision=0,
+        )
+        for count, descriptions, expected in [
+            (2, {}, "1@10"),
+            (3, {0: described}, "1@10,2@20"),
+            (3, {}, "1@10,2@99"),
+            (4, {0: described}, "1@10,2@20,3@99"),
+        ]:
+            topic = with_former_counts(replace(saved, partitions=[(0, 0)] * count), saved, descriptions, 99)
+            self.assertEqual(topic.configs, {FORMER_PARTITIONS: expected})

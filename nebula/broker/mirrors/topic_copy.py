@@ -30,6 +30,7 @@ from nebula.cluster.config_edits import INHERITED, validate_topic
 from nebula.cluster.configs import (
     FENCED,
     FENCED_BY,
+    FORMER_PARTITIONS,
     INT64_MAX,
     BadConfig,
     described_values,
@@ -50,6 +51,7 @@ from nebula.cluster.mirrors import (
 from nebula.cluster.tiering import validate_tiering
 from nebula.cluster.topics import INTERNAL, Topic
 from nebula.errors.words import format_count
+from nebula.levels import ELEVENTH
 from nebula.model import NodeName
 from nebula.records.schedules import target_of
 from nebula.schemas.store import SCHEMAS_TOPIC
@@ -343,6 +345,10 @@ class TopicCopy:
         deletions = [(key, "delete", None) for key in sorted(topic.own.keys() - configs.keys())]
         count = len(topic.partitions)
         if (lacking := missing_partitions(partitions, count)) and MIRROR in topic.own:
+            # A promotion must find the earlier counts with the new partitions, even if other configs are refused.
+            if FORMER_PARTITIONS in configs and state.level >= ELEVENTH:
+                counts = FORMER_PARTITIONS, "set", configs[FORMER_PARTITIONS]
+                await self._submit(EditConfigs("topic", topic.name, (counts,)))
             added = place_partitions(state, lacking, len(topic.partitions[0].goal), load)
             await self._topics.create(AddPartitions(topic.name, count, tuple((0, nodes) for nodes in added)))
         if edits or deletions:

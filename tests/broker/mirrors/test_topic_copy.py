@@ -1,9 +1,11 @@
 """The topics that a mirror creates or adopts, and their configs."""
 
+from unittest import mock
+
 from nebula.broker.mirrors import topic_copy
 from nebula.broker.mirrors.calls import check_continuation
 from nebula.cluster.commands import EditConfigs
-from nebula.cluster.configs import FENCED
+from nebula.cluster.configs import FENCED, FORMER_PARTITIONS, BadConfig
 from nebula.cluster.mirrors import MIRROR, PROMOTED, SetMirror
 from nebula.errors.client import NotAuthorised
 from nebula.records.batch import read_header
@@ -41,6 +43,16 @@ class SelectionTests(TopicCase):
         self.next_round()
         self.run_for(1)
         self.assertEqual([row["end"] for row in self.status()["partitions"]], [3, 1])
+
+    def test_earlier_counts_precede_partitions(self):
+        """If this failed, a promotion between two commands would store a repeated ID in a new partition."""
+        self.follow()
+        self.source.topics["orders"].partitions.append(SourcePartition())
+        self.source.topics["orders"].configs[FORMER_PARTITIONS] = "1@5"
+        self.patch(topic_copy, "validate_topic", mock.Mock(side_effect=BadConfig("refused")))
+        self.next_round()
+        self.run_for(1)
+        self.assertEqual((len(self.status()["partitions"]), self.configs("orders")[FORMER_PARTITIONS]), (2, "1@5"))
 
     def test_a_promoted_topic_stays_open(self):
         """If this failed, a second mirror would close a promoted topic without --readopt, or overlook a switch back."""

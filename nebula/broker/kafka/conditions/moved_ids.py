@@ -18,6 +18,7 @@ from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.commands import EditConfigs
 from nebula.cluster.configs import FORMER_PARTITIONS
+from nebula.cluster.former_partitions import former_counts, former_counts_config
 from nebula.cluster.topics import Topic
 from nebula.model import NebulaError, NotLeading, Offset, TopicPartition
 from nebula.raft import Overloaded
@@ -27,20 +28,18 @@ STALE_METADATA_MS = 3_600_000
 """For how long clients may still use a former partition count. They refresh it after five minutes by default."""
 
 
-def _former_counts(topic: Topic, now_ms: int) -> list[tuple[int, int]]:
+def _recent_counts(topic: Topic, now_ms: int) -> dict[int, int]:
     """The partition counts with which records of the window may have been routed, and when each ended."""
-    if not (text := topic.configs.get(FORMER_PARTITIONS)):
-        return []
+    if FORMER_PARTITIONS not in topic.configs:
+        return {}
     since_ms = now_ms - IdWindow.of(topic.configs).ms - STALE_METADATA_MS
-    pairs = (each.strip().partition("@")[::2] for each in text.split(","))
-    counts = [(int(count), int(end_ms)) for count, end_ms in pairs if count.isdecimal() and end_ms.isdecimal()]
-    return [each for each in counts if 0 < each[0] <= len(topic.partitions) and each[1] >= since_ms]
+    counts = former_counts(topic.configs).items()
+    return {count: end_ms for count, end_ms in counts if 0 < count <= len(topic.partitions) and end_ms >= since_ms}
 
 
 def note_partition_count(topic: Topic, now_ms: int) -> EditConfigs:
     """The command that must precede the addition of partitions."""
-    counts = dict([*_former_counts(topic, now_ms), (len(topic.partitions), now_ms)])
-    text = ",".join(f"{count}@{end_ms}" for count, end_ms in counts.items())
+    text = former_counts_config(_recent_counts(topic, now_ms), {len(topic.partitions): now_ms})[FORMER_PARTITIONS]
     return EditConfigs("topic", topic.name, ((FORMER_PARTITIONS, "set", text),))
 
 
@@ -61,7 +60,7 @@ class MovedIds:
 
         :raises Overloaded: one of those partitions cannot tell at present.
         """
-        if not (counts := [count for count, _end_ms in _former_counts(topic, self.wall_ms())]):
+        if not (counts := _recent_counts(topic, self.wall_ms())):
             return {}
         wanted = defaultdict[int, list[bytes]](list)
         for key, record_id in records:
