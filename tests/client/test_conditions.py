@@ -10,11 +10,12 @@ from urllib.request import Request, urlopen
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.conditions import appends
+from nebula.broker.kafka.conditions import log_slices
 from nebula.client import Conflict, Version
 from nebula.client.core.connections.connection import Connection
-from nebula.errors import InvalidRecord, RecordRefused, RecordTooLarge, UnsupportedByBroker
+from nebula.errors import DeliveryError, InvalidRecord, RecordRefused, RecordTooLarge, UnsupportedByBroker
 from nebula.levels import ELEVENTH
+from nebula.records.partitioner import partition_of
 from nebula.testing import Broker
 
 TIER = "quick"
@@ -214,7 +215,7 @@ class VersionTests(WithBroker):
         """If this failed, a version would win although the leader cannot check it."""
         self.client.publish_many("t", [("bob", "v")] * 5)
         self.assertRaises(Conflict, self.client.publish, "t", "ada", "x", if_version=self.version(7))
-        with patch.object(appends, "MAX_TAIL_RECORDS", 4):
+        with patch.object(log_slices, "MAX_TAIL_RECORDS", 4):
             self.assertRaises(Conflict, self.client.publish, "t", "ada", "x", if_version=self.version(1))
         self.client.delete_records("t", 0, 2)
         self.assertRaises(Conflict, self.client.publish, "t", "ada", "x", if_version=self.version(0))
@@ -227,6 +228,56 @@ class VersionTests(WithBroker):
         self.client.create_topic("t", 1)
         for version in old, old._replace(partition=3):
             self.assertRaises(Conflict, self.client.publish, "t", "ada", "x", if_version=version, timeout=5)
+
+
+class AddedPartitionTests(WithBroker):
+    def setUp(self):
+        super().setUp()
+        self.keys = [f"key-{number}" for number in range(12)]
+
+    def winners(self, versions):
+        futures = {key: self.client.publish_later("t", key, "v", if_version=versions[key]) for key in versions}
+        return [key for key, future in futures.items() if not isinstance(future.exception(), Conflict)]
+
+    def new_key_versions(self):
+        with self.broker.client().view("t") as view:
+            return {key: view.entry(key).version for key in self.keys}
+
+    def test_a_reader_with_the_old_count(self):
+        """If this failed, two writers of a new key could each win, in the key's old and in its new partition."""
+        old = self.new_key_versions()
+        self.client.add_partitions("t", 3)
+        new = self.new_key_versions()
+        self.assertEqual((self.winners(old), self.winners(new)), ([], self.keys))
+
+    def test_a_reader_that_is_behind(self):
+        """If this failed, a key's new partition would overlook a record that its old one has just stored."""
+        self.assertEqual(self.winners(dict(list(self.new_key_versions().items())[:6])), self.keys[:6])
+        self.client.add_partitions("t", 3)
+        topic_id = self.version(0).topic_id
+        behind = {key: Version(topic_id, partition_of(key.encode(), 3), 0, (0, 0, 0)) for key in self.keys}
+        self.assertEqual(self.winners(behind), self.keys[6:])
+
+    def test_a_former_partition_that_cannot_tell(self):
+        """If this failed, a new key would win although its record in the old partition may have been removed."""
+        self.client.publish("t", "other", "v")
+        self.client.delete_records("t", 0, 1)
+        self.client.add_partitions("t", 3)
+        moved = {key: each for key, each in self.new_key_versions().items() if each.partition}
+        self.assertEqual(self.winners({key: each._replace(positions=(0, 0, 0)) for key, each in moved.items()}), [])
+        self.assertEqual(self.winners(moved), list(moved))
+
+    def test_a_leader_that_cannot_confirm_the_count(self):
+        """If this failed, a new leader with an old cluster state would store an ID without asking a new partition."""
+
+        async def deny(_self):
+            return False
+
+        with patch.object(ClusterView, "confirm_state", deny):
+            error = self.assertRaises(DeliveryError, self.is_duplicate, "a", timeout=0.3)
+        self.assertIn("cannot tell yet whether partitions were added", str(error))
+        self.is_duplicate("a")
+        self.assertEqual(self.values(), ["v"])
 
 
 class HttpTests(SynchronousTestCase):

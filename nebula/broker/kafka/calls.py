@@ -33,8 +33,15 @@ def publish_batch(topic: str, partition: int, batch: str, /) -> dict[str, int]:
 
 
 @peer_call("record_ids", LEADER_TERM, NotLocal, *APPEND_ERRORS, since=ELEVENTH)
-def find_record_ids(topic: str, partition: int, ids: list[str], /) -> list[Offset]:
-    """The committed offset of each of these IDs, which are in hexadecimal; -1 if the partition's window lacks it."""
+def find_record_ids(topic: str, partition: int, count: int, asker: int, ids: list[str], /) -> list[Offset]:
+    """The committed offset of each of these IDs, which are in hexadecimal; -1 if the partition's window lacks it.
+    The partition `asker` is about to store the others, and knows `count` partitions."""
+
+
+@peer_call("changed_keys", LEADER_TERM, NotLocal, *APPEND_ERRORS, since=ELEVENTH)
+def find_changed_keys(topic: str, partition: int, count: int, since: Offset, keys: list[str], /) -> list[int]:
+    """The numbers of those keys, which are in hexadecimal, that may have a record at or after an offset.
+    The caller knows `count` partitions."""
 
 
 @peer_call("hand_over", CALL_NUMBER)

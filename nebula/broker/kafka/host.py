@@ -34,11 +34,11 @@ from nebula.broker.kafka.apis.produce import ProduceApi, TransactionalBatches
 from nebula.broker.kafka.apis.topics import PlacementApi, TopicApi
 from nebula.broker.kafka.apis.transactions import TransactionApi
 from nebula.broker.kafka.apis.users import TokenApi, UserApi
-from nebula.broker.kafka.calls import describe_quorum, elect_preferred_leaders, find_record_ids, publish_batch
+from nebula.broker.kafka.calls import describe_quorum, elect_preferred_leaders, publish_batch
 from nebula.broker.kafka.client_sockets import ProduceGrants
 from nebula.broker.kafka.conditions.appends import ConditionalAppends
 from nebula.broker.kafka.conditions.id_tables import IdTables
-from nebula.broker.kafka.conditions.moved_ids import MovedIds
+from nebula.broker.kafka.conditions.other_partitions import OtherPartitions
 from nebula.broker.kafka.connection_limits import IdleClients
 from nebula.broker.kafka.fetch_handover import FetchHandover
 from nebula.broker.kafka.fetch_sessions import Sessions
@@ -221,9 +221,9 @@ class ServiceHost:
     def _produce_api(self, batches: TransactionalBatches) -> ProduceApi:
         cluster, replicas, partitions = self.cluster, self.replicas, self.partitions
         hints = LeaderHints(cluster, replicas, partitions, self.reactor)
-        moved = MovedIds(cluster, replicas, self.id_tables, self.turns, self.wall_ms)
-        find_record_ids.serve(self.peers.peer_calls, moved.find_here)
-        conditional = ConditionalAppends(cluster, self.id_tables, moved, self.turns, self.wall_ms)
+        others = OtherPartitions(cluster, replicas, self.id_tables, self.turns, self.wall_ms)
+        others.serve(self.peers.peer_calls)
+        conditional = ConditionalAppends(cluster, self.id_tables, others, self.turns, self.wall_ms)
         return ProduceApi(
             cluster,
             replicas,

@@ -100,17 +100,11 @@ class PartitionPass:
 async def committed_ends(core: Core, topic: str, deadline: float) -> dict[int, int]:
     """The present end of each partition, including those that were just added."""
     cluster = core.cluster
-    count = await count_partitions(core, topic, deadline)
+    await cluster.retried(f"finding topic {topic!r}", lambda: cluster.refresh([topic]), deadline)
+    count = len((await cluster.topic(topic, deadline)).leaders)
     wanted: dict[TopicPartition, Start] = {TopicPartition(topic, number): "latest" for number in range(count)}
     await unblock_ends(cluster, wanted, deadline)
     return {tp.partition: end for tp, end in (await offsets_at(cluster, wanted, deadline, COMMITTED)).items()}
-
-
-async def count_partitions(core: Core, topic: str, deadline: float) -> int:
-    """Ask the cluster how many partitions a topic has."""
-    cluster = core.cluster
-    await cluster.retried(f"finding topic {topic!r}", lambda: cluster.refresh([topic]), deadline)
-    return len((await cluster.topic(topic, deadline)).leaders)
 
 
 class TopicPass:

@@ -28,7 +28,6 @@ from nebula.client.views.reading import (
     TopicPass,
     ViewProgress,
     committed_ends,
-    count_partitions,
 )
 from nebula.errors.client import (
     BlockedByTransaction,
@@ -61,6 +60,10 @@ def _key_bytes(key: object) -> bytes:
 
 def _key_text(key: bytes) -> str:
     return key.decode(errors="surrogateescape")
+
+
+def _positions(offsets: Mapping[int, int]) -> tuple[int, ...]:
+    return tuple(map(offsets.__getitem__, range(len(offsets))))
 
 
 class ValueDecoder:
@@ -140,8 +143,6 @@ class BaseView[V](Mapping[str, V]):
         self._stopped: BaseException | None = None
         """The reason why the view no longer follows its topic."""
         self._followers: list[ref[ViewChanges[V]]] = []
-        self._known_partitions = 0
-        """The number of partitions when an update last made the view catch up with all."""
         self._failed_folds = 0
         self._has_warned_of_keys = False
 
@@ -212,7 +213,9 @@ class BaseView[V](Mapping[str, V]):
                 "publish a tombstone to each of them, and then its records to one"
             )
         partition = partitions[0] if partitions else partition_of(data, len(offsets))
-        version = Version(contents.topic_id, partition, offsets.get(partition, 0))
+        version = Version(
+            contents.topic_id, partition, offsets.get(partition, 0), () if partitions else _positions(offsets)
+        )
         return ViewEntry(None if stored is None else contents.value_of(stored), version)
 
     @call
@@ -257,8 +260,6 @@ class BaseView[V](Mapping[str, V]):
         No leader checks a decision to publish nothing, or to raise an exception. So that counts only if the view has
         had all committed records.
         """
-        if key not in self:
-            await self._notice_added_partitions(deadline)
         value, version = self.entry(key)
         try:
             if values := await self._values_from(function, value):
@@ -284,14 +285,6 @@ class BaseView[V](Mapping[str, V]):
         await _wait_for(self, timeout=max(0.0, deadline - self._host.now()))
         return self.entry(key).version == version
 
-    async def _notice_added_partitions(self, deadline: float) -> None:
-        """Make sure that all writers choose the same partition for a new key, and that it is in no other."""
-        host, timeout_s = self._host, max(0.0, deadline - self._host.now())
-        count = await host.run(partial(count_partitions, host.core, self._topic), timeout_s)
-        if count != self._known_partitions:
-            await _wait_for(self, timeout=timeout_s)
-            self._known_partitions = count
-
     async def _append(self, key: RecordKey, values: list[Any], version: Version, timeout: float | None) -> Published:
         records = [(_key_bytes(key), value) for value in values]
         results = cast(Any, self._client).publish_many(self._topic, records, if_version=version, timeout=timeout)
@@ -302,8 +295,12 @@ class BaseView[V](Mapping[str, V]):
             assert self._loaded is not None
             contents = self._loaded.contents
             position = contents.topic_id, version.partition, contents.offsets.get(version.partition)
-            return self._stopped or position != version
+            return (
+                self._stopped or position != version[:3] or version.positions not in ((), _positions(contents.offsets))
+            )
 
+        if version.positions:  # partitions may have been added
+            self._host.schedule(self._current.reading.check_metadata_soon)
         await self._host.run(partial(self._progress.until, has_changed), CONFLICT_WAIT_S)
 
     # How current it is.

@@ -93,6 +93,8 @@ class ProduceRequestConditions(TypedDict, total=False):
     by_id: bool
     topic_id: bytes
     versions: list[int]
+    new_keys: list[int]
+    positions: list[int]
 
 
 class ProduceRequestPartitionData(TypedDict, total=False):

@@ -3,7 +3,8 @@
 Nebula adds two tags to Produce (`nebula.broker.kafka.conditions`):
 
 - `conditions`: with `by_id`, leave out the records whose ID is in the log. `versions` is empty, or has an offset for
-  each record from which the topic with `topic_id` must have no record of its key.
+  each record from which the topic with `topic_id` must have no record of its key. `new_keys` has the numbers of the
+  records whose key a reader has not found before its `positions`, of which there is one for each partition.
 - `outcomes`: how many records were `stored` at `base_offset`. Unless all were, `offsets` has that of each record or of
   its original, -1 for a conflict, or -2 if the next row of `elsewhere` has the original's place.
 """
@@ -78,6 +79,8 @@ request 0 Produce 9 served 3-13 advertised-from 0
         by_id bool
         topic_id uuid
         versions int64[]
+        new_keys int32[]
+        positions int64[]
 response 0 Produce 9
   responses []
     name string 0-12

@@ -5,9 +5,11 @@ from unittest.mock import patch
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.broker.kafka.conditions.other_partitions import IdClaim
 from nebula.client import Conflict, Version
 from nebula.client.core.producing.sender import Sender
 from nebula.errors import ConnectionLost, DeliveryError
+from nebula.records.partitioner import partition_of
 from tests.support.simulator.cluster.scene import Scene
 from tests.support.simulator.cluster.users import User
 
@@ -128,3 +130,47 @@ class ConditionSceneTests(SynchronousTestCase):
                 self.assertEqual(offsets[value], reported, value)
             counts = Counter(map(type, outcomes.values()))
             self.assertGreater(min(counts[list], counts[Conflict]), 20)
+
+
+class AddedPartitionSceneTests(SynchronousTestCase):
+    """One sender knows of an added partition, and another does not."""
+
+    def setUp(self):
+        self.scene = scene = self.enterContext(Scene())
+        scene.do(scene.admin.create_topic(TOPIC, 1, 3))
+        self.senders = [User(scene, name) for name in ("old", "new")]
+        scene.do(self.senders[0].client.publish(TOPIC, "other", "v", id="old"))
+        self.old_topic = scene.members["n1"].node.view.topic(TOPIC)
+        scene.do(scene.admin.add_partitions(TOPIC, 2))
+        self.key = next(key for key in "abcdefgh" if partition_of(key.encode(), 2))
+        scene.do(self.senders[1].client.publish(TOPIC, self.key, "v", id="new"))
+
+    def race(self):
+        """Let both send each of ten IDs at the same time. Return how many copies of each are stored."""
+        copies = []
+        for number in range(10):
+            results = self.scene.do(*(each.client.publish(TOPIC, self.key, "v", id=number) for each in self.senders))
+            copies.append(len({(each["partition"], each["offset"]) for each in results}))
+            self.assertEqual([each["duplicate"] for each in results].count(False), copies[-1])
+        return copies
+
+    def test_simultaneous_senders(self):
+        """If this failed, both partitions would store an ID, because each has asked before the other stored it."""
+        self.assertEqual(self.race(), [1] * 10)
+
+    def test_the_race_happens(self):
+        """If this failed, the previous test would pass without the claims."""
+        with patch.object(IdClaim, "ids", property(lambda _self: (), lambda _self, _ids: None)):
+            self.assertIn(2, self.race())
+
+    def test_a_leader_that_does_not_know_the_partition(self):
+        """If this failed, a leader could deny having an ID, and then store it without asking the new partition."""
+        scene, (old, new) = self.scene, self.senders
+        nodes = [each.node for each in scene.members.values()]
+        leaders = [next(node for node in nodes if node.replicas.by_name[TOPIC, number].serving) for number in (0, 1)]
+        self.assertIsNot(*leaders)
+        with patch.object(leaders[0].view, "topic", lambda *_arguments: self.old_topic):
+            waiting = new.client.publish(TOPIC, self.key, "v", id="a")
+            scene.run_for(0.5)
+            (first,) = scene.do(old.client.publish(TOPIC, self.key, "v", id="a"))
+        self.assertEqual(scene.do(waiting), [first | {"duplicate": True}])

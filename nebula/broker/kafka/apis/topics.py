@@ -26,7 +26,7 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.apis.config_guards import without_unset
 from nebula.broker.kafka.apis.configs import check_mirror_unchanged, topic_configs
 from nebula.broker.kafka.calls import elect_preferred_leaders
-from nebula.broker.kafka.conditions.moved_ids import note_partition_count
+from nebula.broker.kafka.conditions.other_partitions import note_partition_count
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.partition_servers import NO_ID
 from nebula.broker.kafka.quotas import ClientQuotas

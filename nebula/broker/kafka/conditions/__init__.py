@@ -5,7 +5,7 @@ a tag to Python. All other requests are stored without a check, and their record
 
 - `appends`: judges a batch, appends what remains of it, and responds.
 - `id_tables`: the IDs in the recent records of each led partition.
-- `moved_ids`: asks other partitions for IDs, after partitions were added.
+- `other_partitions`: asks other partitions for IDs and keys, after partitions were added.
 - `log_slices`: reads a leader's log in short slices, up to its uncommitted end.
 
 Rules:

@@ -9,8 +9,8 @@ from twisted.internet.defer import Deferred
 
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.conditions.id_tables import IdTable, IdTables, IdWindow
-from nebula.broker.kafka.conditions.log_slices import LogSlices
-from nebula.broker.kafka.conditions.moved_ids import MovedIds
+from nebula.broker.kafka.conditions.log_slices import LogSlices, first_verifiable
+from nebula.broker.kafka.conditions.other_partitions import OtherPartitions
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.broker.process.turns import Turns
 from nebula.broker.replicas.appends import CommitCallback
@@ -27,9 +27,6 @@ from nebula.records.ids import CONFLICT, ELSEWHERE, scan
 from nebula.records.record import build_batch
 from nebula.wire import bodies, errors
 
-MAX_TAIL_RECORDS = 100_000
-"""An older version is a conflict. Its reader can catch up with less work for the leader."""
-
 
 @dataclass(eq=False, repr=False)
 class ConditionalAppends:
@@ -37,7 +34,7 @@ class ConditionalAppends:
 
     cluster: ClusterView
     tables: IdTables
-    moved: MovedIds
+    others: OtherPartitions
     turns: Turns
     wall_ms: Callable[[], int]
 
@@ -85,6 +82,11 @@ class ConditionalAppend:
         self._keys = [key for _offset, key in records.keyed()]
         if [offset for offset, _key in records.keyed()] != list(range(header.count)):
             raise RefusedBatch("invalid_record", "the records of the batch cannot be decoded")
+        new_keys = set(conditions["new_keys"])
+        self._new_keys = [key for number, key in enumerate(self._keys) if number in new_keys and key is not None]
+        self._positions = conditions["positions"]
+        self._taken_keys = set[bytes]()
+        """Those of the new keys that another partition may have."""
         self._ids = dict(records.ids()) if conditions["by_id"] else {}
         """By the number of the record."""
         self._window = IdWindow.of(topic.configs)
@@ -105,16 +107,13 @@ class ConditionalAppend:
     async def run(self, row: bodies.ProduceResponsePartitionResponses, done: CommitCallback) -> None:
         replica = self._replica
         if self._versions:
-            first = self._first_verifiable()
+            first = first_verifiable(replica)
             usable = [each for each in self._versions if self._is_same_topic and first <= each <= replica.end.offset]
             self._read_from = self._read_to = min(usable, default=replica.end.offset + 1)
 
             if len(usable) < len(self._versions):  # a deposed leader may lack this very batch
                 await replica.confirmed()
-        if self._ids:
-            records = ((self._keys[number], record_id) for number, record_id in self._ids.items())
-            self._moved = await self._node.moved.find(self._topic, row["index"], records)
-        table = await self._read_to_end()
+        table = await self._look_up(row["index"])
         original = replica.producers.state.batch_from(self._header)
         if original is not None:
             offsets, count = await self._repeat(original, table), original.end.offset - original.base_offset
@@ -139,10 +138,24 @@ class ConditionalAppend:
             "elsewhere": [{"partition": partition, "offset": offset} for partition, offset in places],
         }
 
-    def _first_verifiable(self) -> Offset:
-        """The lowest version after which the log is complete. Compaction may have removed a tombstone."""
-        replica = self._replica
-        return max(replica.local_start, replica.log.compacted, replica.end.offset - MAX_TAIL_RECORDS)
+    async def _look_up(self, index: int) -> IdTable | None:
+        """Look for the IDs and keys in other partitions, and in this log. The verdict must follow at once."""
+        others, replica, topic = self._node.others, self._replica, self._topic
+        if self._ids or self._new_keys:
+            await others.confirm_partition_count(replica)
+        if self._new_keys and self._is_same_topic:
+            self._taken_keys = await others.find_keys(topic, index, self._new_keys, self._positions)
+        with others.claim(replica, self._ids.values()) as claim:
+            records = ((self._keys[number], record_id) for number, record_id in self._ids.items())
+            self._moved = await others.find_ids(topic, index, records)
+            table = await self._read_to_end()
+        if claim.is_overtaken:
+            raise Overloaded(f"another partition of {topic.name} is about to store one of the IDs")
+        current = self._node.cluster.topic(topic.name)
+        # It may be fenced now, or have other partitions to ask.
+        if current is None or (current.configs, len(current.partitions)) != (topic.configs, len(topic.partitions)):
+            raise Overloaded(f"the configs or the partitions of {topic.name} have just changed")
+        return table
 
     async def _read_to_end(self) -> IdTable | None:
         """Read the log for IDs and keys. Nothing has been appended since, when this returns."""
@@ -151,13 +164,10 @@ class ConditionalAppend:
         while True:
             if table is not None:
                 await table.catch_up(self._slices, node.wall_ms())
-            if not self._versions or (offset := max(self._read_to, self._first_verifiable())) >= replica.end.offset:
+            if not self._versions or (offset := max(self._read_to, first_verifiable(replica))) >= replica.end.offset:
                 break
             records, self._read_to = await self._slices.read(offset)
             last_offsets.update((key, at) for at, key in records.keyed() if key in last_offsets)
-        current = node.cluster.topic(self._topic.name)
-        if current is None or current.configs != self._topic.configs:  # it may be fenced now
-            raise Overloaded(f"the configs of {self._topic.name} have just changed")
         return table
 
     def _judge(self, table: IdTable | None, base: Offset) -> tuple[list[Offset], list[int]]:
@@ -166,7 +176,7 @@ class ConditionalAppend:
         kept: list[int] = []
         new: dict[bytes, Offset] = {}
         versions, last_offsets, ids = self._versions, self._last_offsets, self._ids
-        oldest = max(self._read_from, self._first_verifiable()) if versions else 0
+        oldest = max(self._read_from, first_verifiable(self._replica)) if versions else 0
         for number, key in enumerate(self._keys):
             record_id, offset = ids.get(number), None
             if record_id is not None and table is not None:
@@ -177,7 +187,7 @@ class ConditionalAppend:
                 # The records of one append follow each other, and have one verdict.
                 continues = bool(kept) and kept[-1] == number - 1 and key == self._keys[number - 1]
                 is_current = oldest <= versions[number] <= self._newest_version and last_offsets[key] < versions[number]
-                if not (self._is_same_topic and (is_current or continues)):
+                if not (self._is_same_topic and (is_current or continues)) or key in self._taken_keys:
                     offset = CONFLICT
             if offset is None:
                 offset = base + len(kept)

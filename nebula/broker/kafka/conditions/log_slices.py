@@ -17,6 +17,13 @@ MAX_SLICE_BYTES = 8 << 20
 MAX_READING_S = 3.0
 """The time after which a request gets a retriable error, which is less than the request timeout of clients."""
 LOAD_PAUSE_S = 0.002
+MAX_TAIL_RECORDS = 100_000
+"""An older version is a conflict. Its reader can catch up with less work for the leader."""
+
+
+def first_verifiable(replica: Replica) -> Offset:
+    """The lowest version after which the log is complete. Compaction may have removed a tombstone."""
+    return max(replica.local_start, replica.log.compacted, replica.end.offset - MAX_TAIL_RECORDS)
 
 
 class LogSlices:

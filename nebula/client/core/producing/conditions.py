@@ -31,13 +31,15 @@ class ConditionalBatch(OutgoingBatch):
     """A batch of `ConditionalRecord`s. Either none has a version, or all have one of the same topic, and a key of their
     own. It is the only batch in flight for its partition, because only the response tells how many records it has."""
 
-    __slots__ = ("keys",)
+    __slots__ = ("keys", "position_count")
 
     def __init__(self, serial: float, now: float, deadline: float) -> None:
         super().__init__(serial, now, deadline)
         self.closed = True  # for ordinary records
         self.keys: set[Any] | None = None
         """The keys that have a version; None if no more records may be added."""
+        self.position_count = 0
+        """The number of positions that the versions of new keys have; 0 if there are none."""
 
     @property
     def records(self) -> list[ConditionalRecord]:
@@ -49,15 +51,23 @@ class ConditionalBatch(OutgoingBatch):
         first, version = self.records[0].version, record.version
         if first is None or version is None:
             return first is version
-        return first.topic_id == version.topic_id and record[0] not in self.keys
+        has_same_count = not (self.position_count and version.positions) or self.position_count == len(
+            version.positions
+        )
+        return first.topic_id == version.topic_id and record[0] not in self.keys and has_same_count
 
     def bytes(self, codec: int, transactional: bool = False) -> bytearray:
         return build([row for each in self.records for row in each.group or (each[:],)], codec, self.producer)
 
     def conditions(self) -> bodies.ProduceRequestConditions:
-        first = self.records[0].version
-        versions = [each.version.offset for each in self.records if each.version for _ in each.group or (each,)]
-        return {"by_id": True, "topic_id": first.topic_id if first else NO_TOPIC_ID, "versions": versions}
+        versions = [each.version for each in self.records if each.version for _ in each.group or (each,)]
+        return {
+            "by_id": True,
+            "topic_id": versions[0].topic_id if versions else NO_TOPIC_ID,
+            "versions": [each.offset for each in versions],
+            "new_keys": [number for number, each in enumerate(versions) if each.positions],
+            "positions": list(map(min, zip(*{each.positions for each in versions if each.positions}, strict=True))),
+        }
 
     def report(self, tp: TopicPartition, base: int, outcomes: bodies.ProduceResponseOutcomes) -> None:
         """Report the outcome of each record. Those that are stored begin at the offset `base`."""
@@ -101,8 +111,10 @@ def with_conditions(row: Outgoing, record_id: Any, version: Any) -> Outgoing:
 
 def _check_version(version: Any, key: bytes | None, partition: int | None) -> None:
     match version:
-        case Version(bytes(topic_id), int(index), int(offset)) if (
-            len(topic_id) == len(NO_TOPIC_ID) and 0 <= index < 1 << 31 and 0 <= offset < 1 << 63
+        case Version(bytes(topic_id), int(index), offset, tuple(positions)) if (
+            len(topic_id) == len(NO_TOPIC_ID)
+            and 0 <= index < 1 << 31
+            and all(isinstance(each, int) and 0 <= each < 1 << 63 for each in (offset, *positions))
         ):
             if key is None:
                 raise InvalidRecord("a record with if_version needs a key")

@@ -426,6 +426,7 @@ class Producer:
         batch.add(record, size, target, index)
         if record.version is not None and batch.keys is not None:
             batch.keys.add(record[0])
+            batch.position_count = batch.position_count or len(record.version.positions)
 
     def _begin_batch[T: OutgoingBatch](self, queue: PartitionQueue, kind: type[T]) -> T:
         if queue.waiting:

@@ -18,3 +18,5 @@ class Version(NamedTuple):
     """The partition that holds the key's records."""
     offset: int
     """The first offset that the reader had not read."""
+    positions: tuple[int, ...] = ()
+    """If the reader did not have the key, its position in each partition, because others may write it elsewhere."""
