@@ -150,7 +150,10 @@ class IOThread:
         :raises GaveUp: it has not settled it. :raises ClientClosed: the client was closed.
         """
         if threading.get_ident() == self.ident:
-            raise RuntimeError("a blocking call from the client's own thread would deadlock")
+            raise RuntimeError(
+                "a blocking call from the client's own thread would deadlock. "
+                "Make it outside the callback, or instead of a listener use on_assign or on_revoke"
+            )
         done = threading.Lock()
         done.acquire()
         started: list[Promise[T]] = []

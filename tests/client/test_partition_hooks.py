@@ -5,11 +5,14 @@ import threading
 import time
 from itertools import islice
 
+from twisted.internet.defer import fail
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client import Retry
 from nebula.errors import InvalidArgument
 from nebula.testing import Broker
+from tests.support.simulator.cluster.scene import Scene
+from tests.support.simulator.cluster.users import User
 
 TIER = "quick"
 FAST = {"heartbeat_interval": 0.05, "fetch_max_wait": 0.05}
@@ -42,6 +45,25 @@ class LoopTests(GroupCase):
                 self.events += (each.offset for each in islice(records, 10 - first))
                 records.commit()
             self.assertEqual(self.events, [("assign", 0), *range(first, 10), ("revoke", 0)])
+
+    def test_a_listener_seeks(self):
+        """If this failed, a program that seeks in its listener, as with Kafka's clients, would start at offset 0."""
+        has_consumer = threading.Event()
+
+        def seek(assigned, _revoked):
+            has_consumer.wait()
+            for tp in assigned:
+                records.seek(*tp, 7)
+                self.events.append(self.assertRaises(RuntimeError, records.commit))
+
+        for protocol in "classic", "consumer":
+            has_consumer.clear()
+            with self.client.consume(
+                "t", group=protocol, protocol=protocol, auto_commit=False, listener=seek
+            ) as records:
+                has_consumer.set()
+                self.assertEqual([each.offset for each in records.poll(10)], [7, 8, 9])
+            self.assertIn("use on_assign or on_revoke", str(self.events.pop()))
 
     def test_a_loop_that_times_out(self):
         """If this failed, state would stay unsaved when the member leaves, or a second loop would lack its state."""
@@ -140,6 +162,49 @@ class WorkerTests(GroupCase):
         self.assertRaises(InvalidArgument, self.client.consume, "t", on_assign=print)
         self.assertRaises(InvalidArgument, self.client.consume, "t", group="g", protocol="share", on_revoke=print)
         self.assertRaises(InvalidArgument, self.client.consume, "t", group="g", on_assign=3)
+
+
+class TwistedTests(SynchronousTestCase):
+    def setUp(self):
+        self.scene = scene = self.enterContext(Scene())
+        scene.do(scene.admin.create_topic("t", 1, 3))
+        scene.do(scene.admin.publish_many("t", [(None, str(number)) for number in range(10)]))
+        self.user, self.events = User(scene, "member"), []
+
+    def on_assign(self, partitions):
+        self.events.append(("assign", *partitions))
+        return self.user.pause(1.0).addCallback(lambda _none: dict.fromkeys(partitions, 8))
+
+    async def on_revoke(self, partitions):
+        await self.user.pause(1.0)
+        self.events.append(("revoke", *partitions))
+
+    def test_a_loop(self):
+        """If this failed, a loop would not wait for a hook's Deferred or coroutine, or would ignore its offsets."""
+
+        async def read():
+            hooks = {"on_assign": self.on_assign, "on_revoke": self.on_revoke, "commit_on_close": True}
+            async with await self.user.client.consume("t", group="g", **hooks) as records:
+                self.events += [each.offset for each in await records.poll(30)]
+
+        self.scene.do(read())
+        self.assertEqual(self.events, [("assign", ("t", 0)), 8, 9, ("revoke", ("t", 0))])
+
+    def test_a_worker(self):
+        """If this failed, `run` would call handlers before the state is loaded, or end before it is saved."""
+        hooks = {"on_assign": self.on_assign, "on_revoke": self.on_revoke}
+        self.scene.do(
+            self.user.client.run(lambda each: self.events.append(each.offset), "t", group="g", timeout=5, **hooks)
+        )
+        self.assertEqual(self.events, [("assign", ("t", 0)), 8, 9, ("revoke", ("t", 0))])
+
+    def test_a_failing_hook(self):
+        """If this failed, a loop would get records although the Deferred of `on_assign` has failed."""
+        failing = self.user.client.consume("t", group="g", on_assign=lambda _partitions: fail(ZeroDivisionError()))
+        (records,) = self.scene.do(failing)
+        (failure,) = self.scene.do(records.poll(30).addErrback(lambda failure: failure.type))
+        self.assertIs(failure, ZeroDivisionError)
+        self.scene.do(records.close())
 
 
 class TwoTopicTests(GroupCase):
