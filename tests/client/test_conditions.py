@@ -243,6 +243,13 @@ class AddedPartitionTests(WithBroker):
         with self.broker.client().view("t") as view:
             return {key: view.entry(key).version for key in self.keys}
 
+    def test_a_scan_with_the_old_count(self):
+        """If this failed, `until_end` would silently leave out the partitions that another client has added."""
+        self.client.publish("t", "k", "a")
+        (other := self.broker.client()).add_partitions("t", 2)
+        other.publish("t", "k", "b", partition=1)
+        self.assertEqual(sorted(self.values()), ["a", "b"])
+
     def test_a_reader_with_the_old_count(self):
         """If this failed, two writers of a new key could each win, in the key's old and in its new partition."""
         old = self.new_key_versions()
