@@ -35,5 +35,6 @@ grows with the number of records.
     judge.py        the judge, and the table of all rules
     transactions.py what producers know of their transactions, and the rule for these
     tasks.py        what the workers of a queue did, and the rules for that
+    appends.py      the calls with an ID or a version, and the rules for these
     copies.py       the rule for exactly-once copies of a topic
 """

@@ -30,6 +30,8 @@ everything is healed and comes to rest, all records are read back, and the judge
     transactors.py  programs that write in transactions
     queue_users.py  threads that write the tasks of a queue, and threads that work on them
     queue_work.py   the creation of that queue and the steps of a worker, which simulated clusters use too
+    appenders.py    threads that compete for IDs and versions
+    event_work.py   their steps, which simulated clusters use too
     new_queues.py   share groups that begin to read while a link is cut
     copiers.py      programs that copy a topic exactly once
     nodes.py        checks of processes, logs and files

@@ -35,6 +35,8 @@ class Plan:
     """The library of each program that writes in transactions."""
     workers: int = 3
     """How many programs share a queue. 0: there is none."""
+    appenders: int = 0
+    """How many programs compete for IDs and versions."""
     operators: int = 2
     """How many operations run at the same time."""
     pause_s: float = 4.0
@@ -108,8 +110,8 @@ def drawn(seed: int, seconds: float, allowed: Sequence[str], tiered: bool = Fals
     """Draw a seed's plan: a few of the allowed faults, and a few of the installed client libraries.
 
     Half of the storms have transactions, and half a queue. An upgrade is always played if it is allowed, and begins
-    with a version that may know neither, nor the newer groups. A storm with link outages always has transactions, and
-    shorter pauses between its faults.
+    with a version that may know neither, nor the newer groups, nor IDs. A storm with link outages always has
+    transactions, and shorter pauses between its faults.
     """
     rng = Random(f"{seed} plan")
     node_faults = sorted(name for name in allowed if FAULTS[name].nodes)
@@ -134,6 +136,7 @@ def drawn(seed: int, seconds: float, allowed: Sequence[str], tiered: bool = Fals
         patience=rng.choice((1, 3, 3, 3)),
         transactors=tuple(transactors if rng.random() < 0.5 and is_current_version else ()),
         workers=3 if rng.random() < 0.5 and is_current_version else 0,
+        appenders=4 if is_current_version else 0,
     )
     if plan.link_outages:
         return replace(plan, transactors=tuple(transactors), breakers=1, operators=1, fault_pause_s=3.0)

@@ -17,7 +17,7 @@ MEANINGS = {
     "operation failed": "An operation succeeds within two minutes while no node has a fault.",
     "reader failed": "A consumer keeps working while its topic exists.",
     "reader hangs": "A consumer can be closed.",
-    "program hangs": "An application that writes in transactions or works on a queue finishes.",
+    "program hangs": "An application that writes in transactions, works on a queue or appends events finishes.",
     "torn": "A committed transaction is visible in full, and an aborted one not at all.",
     "left open": "Each transaction ends, even if its producer is gone.",
     "left undone": "Each task of a queue is eventually accepted by a worker.",
@@ -25,6 +25,9 @@ MEANINGS = {
     "held for ever": (
         "Each record of a queue is eventually accepted or given up, even if the worker that acquired it is gone."
     ),
+    "ID twice": "A record with an ID is stored once.",
+    "two winners": "Of the appends that have seen the same last record of a key, at most one is stored.",
+    "wrong result": "An append is told where its record or the original lies, and a conflict stores nothing.",
     "copy stalled": "An exactly-once copy commits again soon after the faults have ended.",
     "not exactly once": "An exactly-once copy has each record of its source once.",
     "not at rest": "A cluster recovers soon after its faults are healed.",

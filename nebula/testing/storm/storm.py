@@ -21,6 +21,7 @@ from nebula.testing.history.recorder import History
 from nebula.testing.history.values import decode, encode
 from nebula.testing.processes import eventually
 from nebula.testing.storm import faults, nodes, operations
+from nebula.testing.storm.appenders import StormAppenders
 from nebula.testing.storm.atlas import Atlas
 from nebula.testing.storm.awaited import finished
 from nebula.testing.storm.copiers import StormCopies
@@ -73,7 +74,7 @@ class Storm:
             Reading(f"r{number}", number % 2 == 1, plan.consumers, *clients, self._rng(f"reader {number}"))
             for number in range(plan.readers)
         ]
-        self._programs: list[StormLedger | StormQueue | NewQueues | StormCopies] = []
+        self._programs: list[StormLedger | StormQueue | NewQueues | StormCopies | StormAppenders] = []
         if plan.link_outages:
             self._programs += [
                 StormLedger(plan.transactors, cluster.bootstrap, self._rng, plan.coordinator_partitions),
@@ -84,6 +85,8 @@ class Storm:
             self._programs.append(StormLedger(plan.transactors, cluster.bootstrap, self._rng))
         if plan.workers:
             self._programs.append(StormQueue(plan.workers, cluster.bootstrap, self._rng))
+        if plan.appenders:
+            self._programs.append(StormAppenders(plan.appenders, cluster.bootstrap, self._rng))
         work = [(self._operate, f"operator {number}") for number in range(plan.operators)]
         work += [(self._inject_faults, f"fault {number}") for number in range(plan.breakers if plan.faults else 0)]
         work += [(self._inject_store_faults, "store faults")] if plan.store_faults else []

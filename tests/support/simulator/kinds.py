@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from tests.support.simulator.cluster.damage import DamagedDisks
+from tests.support.simulator.cluster.events import EventWorld
 from tests.support.simulator.cluster.failing_keys import FailingKeyWorld
 from tests.support.simulator.cluster.handovers import HandoverComparison
 from tests.support.simulator.cluster.job_limits import LimitedWorld
@@ -115,6 +116,7 @@ WORLDS: dict[str, Callable[[int], Any]] = {
     "whole nodes": lambda seed: WholeWorld(seed, 4.0),
     "transactions of whole nodes": lambda seed: WholeWorld(seed, 4.0, transacting=True),
     "queues of whole nodes": lambda seed: WholeWorld(seed, 4.0, queueing=True),
+    "IDs and versions": EventWorld,
     **LATE_CALLS,
     "jobs of run": lambda seed: JobWorld(seed, RunWorker),
     "jobs of run with long retries": lambda seed: JobWorld(seed, RetryingWorker),

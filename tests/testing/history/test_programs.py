@@ -2,6 +2,7 @@
 
 from twisted.trial.unittest import SynchronousTestCase
 
+from nebula.testing.history.appends import RecordedAppends
 from nebula.testing.history.copies import judge_copy
 from nebula.testing.history.tasks import RecordedTasks
 from nebula.testing.history.transactions import RecordedTransactions
@@ -128,3 +129,43 @@ class CopyTests(SynchronousTestCase):
         self.assertEqual(
             [finding.what for finding in findings], ["1 records are missing: a", "2 records are surplus: b, c"]
         )
+
+
+class AppendTests(SynchronousTestCase):
+    def rules(self, conditions, outcomes, stored):
+        """Judge two calls. An outcome is a place and whether it is a duplicate, "conflict", or None if unknown."""
+        appends = RecordedAppends("t")
+        calls = [appends.begin("k", **each) for each in conditions]
+        for call, outcome in zip(calls, outcomes, strict=True):
+            if outcome == "conflict":
+                appends.conflicted(call)
+            elif outcome is not None:
+                appends.succeeded(call, *outcome)
+        return [each.rule for each in appends.judge((place, calls[number].name) for place, number in stored.items())]
+
+    def test_ids(self) -> None:
+        """If this failed, an ID could be stored twice or lost, or a sender be misinformed, without a violation."""
+        here, there = (0, 0), (1, 0)
+        for outcomes, stored, expected in [
+            ([(here, False), (here, True)], {here: 0}, []),
+            ([None, (here, True)], {here: 0}, []),
+            ([None, None], {}, []),
+            ([(here, False), (there, False)], {here: 0, there: 1}, ["ID twice"]),
+            ([None, None], {here: 0, there: 0}, ["ID twice"]),
+            ([(here, False), None], {}, ["wrong result"]),
+            ([None, (here, True)], {}, ["wrong result"]),
+            ([(here, True), None], {here: 0}, ["wrong result"]),
+            ([(here, False), (there, True)], {here: 0}, ["wrong result"]),
+        ]:
+            self.assertEqual(self.rules([{"record_id": "a"}] * 2, outcomes, stored), expected, (outcomes, stored))
+
+    def test_versions(self) -> None:
+        """If this failed, a version could have two winners, or a conflict store its record, without a violation."""
+        here, there = (0, 0), (1, 0)
+        for after, outcomes, stored, expected in [
+            ("", [(here, False), "conflict"], {here: 0}, []),
+            ("call-0", [(here, False), (there, False)], {here: 0, there: 1}, []),
+            ("", [(here, False), None], {here: 0, there: 1}, ["two winners"]),
+            ("", [None, "conflict"], {here: 1}, ["wrong result"]),
+        ]:
+            self.assertEqual(self.rules([{"after": ""}, {"after": after}], outcomes, stored), expected, outcomes)

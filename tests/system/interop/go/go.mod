@@ -4,6 +4,7 @@ go 1.27.0
 
 require (
 	github.com/IBM/sarama v1.63.0
+	github.com/anishathalye/porcupine v1.3.1
 	github.com/hamba/avro/v2 v2.31.0
 	github.com/twmb/franz-go v1.22.6
 	github.com/twmb/franz-go/pkg/kmsg v1.15.3
