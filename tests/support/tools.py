@@ -48,7 +48,7 @@ KUBERNETES = ("etcd", "kubernetes-server", "kubernetes-client")
 MINIO = "minio-server=2025.01.20.14.49.07"
 COMPANIONS = {"java": "mvn", "node": "npm", "ip": "tc", "prometheus": "promtool"}
 """A module that needs the first program also gets the second."""
-KNOWN_NEEDS = {*PACKAGES, *FROM_PIP, "kubernetes", "s3", "root"}
+KNOWN_NEEDS = {*PACKAGES, *FROM_PIP, "kubernetes", "quixstreams", "s3", "root"}
 
 declared_needs: Collection[str] | None = None
 """The `NEEDS` of the running tests, if the runner has started them."""
@@ -62,6 +62,8 @@ def install(needs: Collection[str]) -> None:
         subprocess.run([sys.executable, "-m", "pip", "install", "-q", FROM_PIP[program]], check=True)
     if "s3" in needs:
         s3_server_program()
+    if "quixstreams" in needs:
+        quix_streams_python()
     if "kubernetes" in needs:
         with suppress(SkipTest):  # its tests report the reason
             kubernetes_programs()
@@ -110,9 +112,28 @@ def _install_minio(prefix: Path) -> Path | None:
 
 
 def _install_moto(prefix: Path) -> Path:
-    subprocess.run([sys.executable, "-m", "venv", "--clear", prefix], check=True)
-    subprocess.run([prefix / "bin" / "pip", "install", "-q", "moto[s3]>=5.1", "flask", "flask-cors"], check=True)
+    _create_environment(prefix, "moto[s3]>=5.1", "flask", "flask-cors")
     return prefix / "bin" / "moto_server"
+
+
+def _create_environment(prefix: Path, *requirements: str) -> None:
+    subprocess.run([sys.executable, "-m", "venv", "--clear", prefix], check=True)
+    subprocess.run([prefix / "bin" / "pip", "install", "-q", *requirements], check=True)
+
+
+def quix_streams_python() -> Path:
+    """The Python of an environment with Quix Streams, which needs an older confluent-kafka than the tests.
+    It is installed once for this machine."""
+    _check_declared("quixstreams")
+    folder = Path(os.environ.get("NEBULA_QUIX_STREAMS") or Path(tempfile.gettempdir()) / "nebula-quix-streams")
+    folder.mkdir(parents=True, exist_ok=True)
+    prefix, installed = folder / "environment", folder / "installed"
+    with open(folder / "lock", "w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not installed.exists():
+            _create_environment(prefix, "quixstreams>=3.28")
+            installed.touch()
+    return prefix / "bin" / "python"
 
 
 def kubernetes_programs() -> Path:
