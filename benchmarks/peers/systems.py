@@ -192,6 +192,11 @@ class NatsServers(PeerSystem):
         if self.size > 1:
             self.leader()
 
+    def kill_node(self, name: str) -> None:
+        """End a node with SIGKILL. That does not count as a failure."""
+        (process := self._processes.pop(int(name[1:]))).kill()
+        process.wait()
+
     def leader(self) -> int:
         return self._base + int(self.wait("all replicas follow the stream's leader", self._leader))
 
