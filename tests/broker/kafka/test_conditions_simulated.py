@@ -3,10 +3,12 @@
 from collections import Counter, defaultdict
 from unittest.mock import patch
 
+from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.conditions.other_partitions import IdClaim
 from nebula.client import Conflict, Version
+from nebula.client.core.producing.conditions import ConditionalBatch
 from nebula.client.core.producing.sender import Sender
 from nebula.errors import ConnectionLost, DeliveryError
 from nebula.records.partitioner import partition_of
@@ -130,6 +132,31 @@ class ConditionSceneTests(SynchronousTestCase):
                 self.assertEqual(offsets[value], reported, value)
             counts = Counter(map(type, outcomes.values()))
             self.assertGreater(min(counts[list], counts[Conflict]), 20)
+
+
+class BatchingTests(SynchronousTestCase):
+    def batch_sizes(self, callers):
+        """The records in each request of callers that each publish 20 IDs, with a short pause after each."""
+        sizes, conditions = [], ConditionalBatch.conditions
+
+        def note_size(batch):
+            sizes.append(len(batch.rows))
+            return conditions(batch)
+
+        async def publish(caller):
+            for number in range(20):
+                await user.client.publish(TOPIC, "k", "v", id=f"{caller}-{number}")
+                await user.pause(0.0001 * (caller + 1))
+
+        with Scene() as scene, patch.object(ConditionalBatch, "conditions", note_size):
+            scene.do(scene.admin.create_topic(TOPIC, 1, 3))
+            user = User(scene, "user")
+            scene.do(*[Deferred.fromCoroutine(publish(caller)) for caller in range(callers)])
+        return sizes
+
+    def test_callers_share_a_batch(self):
+        """If this failed, concurrent callers would form groups that take turns, and each wait for two round trips."""
+        self.assertGreaterEqual(self.batch_sizes(4).count(4), 18)
 
 
 class AddedPartitionSceneTests(SynchronousTestCase):

@@ -234,6 +234,8 @@ class PartitionQueue:
 
     __slots__ = (
         "again",
+        "awaited_calls",
+        "awaited_until",
         "broken",
         "expires_at",
         "identity",
@@ -265,6 +267,8 @@ class PartitionQueue:
         self.used: tuple[int, int] | None = None
         """The identity whose chain broke. The next one must differ."""
         self.pause_until = 0.0
+        self.awaited_calls, self.awaited_until = 0, 0.0
+        """For how many more calls, and until when at most, the next batch with conditions waits."""
         self.node: Connection
         """The connection that `sent` went to. It is set when the first batch is sent."""
         self.serial = 0

@@ -31,7 +31,7 @@ class ConditionalBatch(OutgoingBatch):
     """A batch of `ConditionalRecord`s. Either none has a version, or all have one of the same topic, and a key of their
     own. It is the only batch in flight for its partition, because only the response tells how many records it has."""
 
-    __slots__ = ("keys", "position_count")
+    __slots__ = ("keys", "position_count", "sent_at")
 
     def __init__(self, serial: float, now: float, deadline: float) -> None:
         super().__init__(serial, now, deadline)
@@ -40,6 +40,7 @@ class ConditionalBatch(OutgoingBatch):
         """The keys that have a version; None if no more records may be added."""
         self.position_count = 0
         """The number of positions that the versions of new keys have; 0 if there are none."""
+        self.sent_at = now
 
     @property
     def records(self) -> list[ConditionalRecord]:

@@ -423,6 +423,9 @@ class Producer:
             batch = self._begin_batch(queue, ConditionalBatch)
             batch.keys = set()
             self.pump_soon()
+        if queue.awaited_calls and not (batch.targets and batch.targets[-1] is target):
+            queue.awaited_calls -= 1
+            self.pump_soon()
         batch.add(record, size, target, index)
         if record.version is not None and batch.keys is not None:
             batch.keys.add(record[0])

@@ -9,7 +9,7 @@ from nebula.client.core.connections.apis import INIT_PRODUCER_ID, METADATA, PROD
 from nebula.client.core.connections.cluster import Cluster, pause
 from nebula.client.core.connections.connection import Connection, NodeResponse
 from nebula.client.core.connections.network import Address
-from nebula.client.core.producing.batches import OutgoingBatch, PartitionQueue
+from nebula.client.core.producing.batches import OutgoingBatch, PartitionQueue, Publications
 from nebula.client.core.producing.conditions import ConditionalBatch
 from nebula.client.core.producing.transactions import OVER
 from nebula.client.core.settings import CODECS
@@ -167,6 +167,9 @@ class Sender:
         if not queue.waiting:
             return None, FOREVER
         batch = queue.waiting[0]
+        is_awaiting = queue.awaited_calls and now < queue.awaited_until and not flushing
+        if is_awaiting and batch.__class__ is ConditionalBatch and len(queue.waiting) == 1:
+            return None, queue.awaited_until
         full = batch.closed or batch.size >= self._settings.batch_bytes
         if full or flushing or not queue.sent or batch.created + self._settings.linger <= now:
             return batch, FOREVER
@@ -308,7 +311,7 @@ class Sender:
                         topics[name] = {"name": name, "partition_data": []}
                     part: bodies.ProduceRequestPartitionData = {"index": queue.tp.partition, "records": records}
                     if isinstance(batch, ConditionalBatch):
-                        part["conditions"] = batch.conditions()
+                        part["conditions"], batch.sent_at = batch.conditions(), self._loop.now
                     topics[name]["partition_data"].append(part)
                     sent.append((queue, batch))
             if sent:
@@ -448,7 +451,12 @@ class Sender:
         queue.pause_until, queue.sequence = 0.0, (batch.producer[2] + outcomes["stored"]) % SEQUENCES
         if batch.doubt and not outcomes["stored"]:  # a delayed attempt must not pass for the next batch
             queue.break_chain()
+        targets, now = set(batch.targets), self._loop.now
         batch.report(queue.tp, row["base_offset"], outcomes)
+        # The callers that are released now usually publish again at once. If the next batch left without them, they
+        # would each wait for two round trips, because only one batch can be in flight.
+        queue.awaited_calls = sum(not isinstance(each, Publications) or each.done for each in targets)
+        queue.awaited_until = now + min(self._settings.linger, now - batch.sent_at)
         self._owner.settle(batch, None)
 
     def _next_codec(self, batch: OutgoingBatch) -> int:
