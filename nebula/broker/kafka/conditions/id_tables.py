@@ -3,7 +3,7 @@
 from bisect import bisect_right
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping
-from hashlib import blake2b
+from hashlib import blake2s
 from typing import NamedTuple
 
 from nebula.broker.kafka.conditions.log_slices import LogSlices
@@ -73,7 +73,7 @@ class IdTable:
 
     def find(self, record_id: bytes) -> Offset | None:
         """The offset of the first record in the window that has this ID."""
-        digest = blake2b(record_id, digest_size=DIGEST_BYTES).digest()
+        digest = blake2s(record_id, digest_size=DIGEST_BYTES).digest()
         bucket, at = self._buckets.get(hash(digest) % self._bucket_count, b""), -1
         while (at := bucket.find(digest, at + 1)) >= 0:
             if (offset := int.from_bytes(bucket[at + DIGEST_BYTES : at + ENTRY_BYTES])) >= self.floor:
@@ -84,7 +84,7 @@ class IdTable:
         """Include the records up to `end`, which have these IDs."""
         buckets, count, marks = self._buckets, self._bucket_count, self._marks
         for offset, record_id in ids:
-            digest = blake2b(record_id, digest_size=DIGEST_BYTES).digest()
+            digest = blake2s(record_id, digest_size=DIGEST_BYTES).digest()
             buckets[hash(digest) % count] += digest + offset.to_bytes(8)
         self._entries += len(ids)
         self.end = end
