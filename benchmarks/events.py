@@ -48,7 +48,7 @@ COLUMNS = {"per s": 0, "p50 ms": 2, "p99 ms": 2, "pause s": 2, "client µs": 1, 
 """The decimal places of each figure."""
 CALLERS, BATCH, HOT_KEYS = 16, 100, 1000
 WINDOW, KEYS, STREAMS, STREAM_RECORDS = 250_000, 1_000_000, 2000, 20
-SECONDS, WARM_UP_SHARE = 5.0, 0.2
+SECONDS, WARM_UP_SHARE, MAX_ROW_S = 5.0, 0.2, 240.0
 ONLY_NEBULA, UNSYNCED_NATS = ("more-ids", "more-keys", "more-streams"), ("view", "failover")
 
 
@@ -218,7 +218,7 @@ async def measure(system: str, is_synced: bool, rows: list[str], is_quick: bool)
         async with kind(servers) as store:
             benchmark = EventBenchmark(store, is_quick)
             for row in rows:
-                for suffix, found in (await ROWS[row](benchmark)).items():
+                for suffix, found in (await asyncio.wait_for(ROWS[row](benchmark), MAX_ROW_S)).items():
                     cells = (f"{found[key]:,.{places}f}" if key in found else "-" for key, places in COLUMNS.items())
                     print(f"{row + suffix:22}{system:7}" + "".join(f"{cell:>11}" for cell in cells), flush=True)
                 servers.check()

@@ -5,6 +5,7 @@ import json
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sized
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
+from functools import partial
 from itertools import batched
 from typing import Any
 
@@ -116,6 +117,10 @@ class NatsStore(EventStore):
         urls = [f"nats://{host}:{port}" for host, port in self.servers.brokers]
         self._connection = await nats.connect(urls, reconnect_time_wait=0.05, error_cb=ignore, pending_size=64 << 20)
         self._streams = self._connection.jetstream(timeout=TIMEOUT_S)
+        # With its default limits, a watch of a million keys drops messages and never ends.
+        self._streams.subscribe = partial(
+            self._streams.subscribe, pending_msgs_limit=1 << 22, pending_bytes_limit=1 << 32
+        )
         self._publish_timeout_s = TIMEOUT_S if self.servers.fsync else self.RETRY_S
         return self
 
