@@ -343,15 +343,12 @@ class Restorer:
             # New partitions may have no objects yet.
             count = max([max(final_ends, default=0) + 1, *(each.partitions for each in descriptions.values())])
             current.topic.partitions.extend([(0, 0)] * (count - len(current.topic.partitions)))
-            current = current._replace(
-                topic=with_former_counts(current.topic, before, descriptions, int(time() * 1000))
-            )
             # A restore point is whole without the records that were written after it.
             (current.expired if before.sealed_from else current.lost).extend(
                 never_uploaded(name, current.topic, descriptions, final_ends)
             )
             current.expired.extend(unkept_records(name, current.topic, descriptions) if self._with_deleted else ())
-            self._catalog.topics[name] = current.topic
+            self._catalog.topics[name] = with_former_counts(current.topic, before, descriptions, int(time() * 1000))
             self._ranges |= {(before.id, number): row for number, row in objects.items()}
             if self._latest:  # the cluster itself had deleted them, or they are newer than the backup
                 self.notes += [f"not restored: {what}" for what in current.expired]

@@ -7,9 +7,12 @@ from typing import Any
 
 from nebula.client import Conflict
 from nebula.client.core.records.building import Message
+from nebula.client.deferred import Client
+from nebula.client.views.view import BaseView
 from nebula.errors.client import ClientError
 from nebula.testing.history.appends import RecordedAppends
 from nebula.testing.history.judge import Violation
+from nebula.testing.storm.awaited import AwaitedClient
 
 TOPIC = "contested-events"
 CALLS_PER_ID, CALLS_PER_KEY = 4, 12
@@ -17,11 +20,13 @@ CALLS_PER_ID, CALLS_PER_KEY = 4, 12
 GROWTH_CHANCE, MAX_PARTITIONS = 0.02, 6
 
 
-async def create_event_topic(admin: Any) -> None:
+async def create_event_topic(admin: AwaitedClient | Client) -> None:
     await admin.create_topic(TOPIC, 1, 3, {"retention.ms": "-1"})
 
 
-async def append_event(client: Any, view: Any, appends: RecordedAppends, rng: Random) -> None:
+async def append_event(
+    client: AwaitedClient | Client, view: BaseView[str], appends: RecordedAppends, rng: Random
+) -> None:
     """Publish an ID or append to a key that other programs choose too, and record the outcome.
 
     Now and then this adds a partition first, of which the other programs learn later.
@@ -33,7 +38,7 @@ async def append_event(client: Any, view: Any, appends: RecordedAppends, rng: Ra
     if rng.random() < 0.5:
         number = len(appends.calls) // CALLS_PER_ID + rng.choice((0, 0, 1, -rng.randrange(50)))
         call = appends.begin(f"payer {number % 7}" if number % 3 else None, f"payment {number}")
-        condition = {"id": call.id}
+        condition: dict[str, Any] = {"id": call.id}
     else:
         key = f"account {len(appends.calls) // CALLS_PER_KEY - rng.choice((0, 0, 0, rng.randrange(10)))}"
         after, version = view.entry(key)
