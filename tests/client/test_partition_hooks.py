@@ -89,7 +89,6 @@ class LoopTests(GroupCase):
     def test_a_rebalance_between_records(self):
         """If this failed, a hook would wait for all fetched records, or the records behind it would be lost."""
         self.client.add_partitions("t", 2)
-        self.client.publish_many("t", [(None, "x")] * 10, partition=1)
         options, seen = {"group": "g", "assignors": "cooperative-sticky", "commit_on_close": True}, []
 
         def on_revoke(partitions):
@@ -99,6 +98,8 @@ class LoopTests(GroupCase):
         records = self.client.consume("t", on_revoke=on_revoke, **options)
         loop = iter(records)
         seen.append(next(loop))
+        # Only now, because partition 1 could not move while the loop has one of its records.
+        self.client.publish_many("t", [(None, "x")] * 10, partition=1)
         other = self.broker.client(**FAST).consume("t", **options)
         while not records._consumer.is_hook_due:
             time.sleep(0.01)
