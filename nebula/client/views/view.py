@@ -213,9 +213,8 @@ class BaseView[V](Mapping[str, V]):
                 "publish a tombstone to each of them, and then its records to one"
             )
         partition = partitions[0] if partitions else partition_of(data, len(offsets))
-        version = Version(
-            contents.topic_id, partition, offsets.get(partition, 0), () if partitions else _positions(offsets)
-        )
+        positions = () if partitions else _positions(offsets)
+        version = Version(contents.topic_id, partition, offsets.get(partition, 0), positions)
         return ViewEntry(None if stored is None else contents.value_of(stored), version)
 
     @call
@@ -295,9 +294,8 @@ class BaseView[V](Mapping[str, V]):
             assert self._loaded is not None
             contents = self._loaded.contents
             position = contents.topic_id, version.partition, contents.offsets.get(version.partition)
-            return (
-                self._stopped or position != version[:3] or version.positions not in ((), _positions(contents.offsets))
-            )
+            has_moved_elsewhere = version.positions and version.positions != _positions(contents.offsets)
+            return self._stopped or position != version[:3] or has_moved_elsewhere
 
         if version.positions:  # partitions may have been added
             self._host.schedule(self._current.reading.check_metadata_soon)

@@ -52,9 +52,7 @@ class ConditionalBatch(OutgoingBatch):
         first, version = self.records[0].version, record.version
         if first is None or version is None:
             return first is version
-        has_same_count = not (self.position_count and version.positions) or self.position_count == len(
-            version.positions
-        )
+        has_same_count = not self.position_count or len(version.positions) in (0, self.position_count)
         return first.topic_id == version.topic_id and record[0] not in self.keys and has_same_count
 
     def bytes(self, codec: int, transactional: bool = False) -> bytearray:
