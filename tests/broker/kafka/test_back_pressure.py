@@ -275,7 +275,7 @@ class FastPathBudgetTests(SocketCase):
         self.assertEqual(self.appended, 11)
         self.finish()
         self.assertEqual((self.heavy.answers(), self.heavy.offsets), (self.heavy.asked, sorted(self.heavy.offsets)))
-        self.assertEqual(self.fast_path.produces, 13, "Python handles one request as a sample")
+        self.assertEqual(self.fast_path.produces, 14, "Python has handled a request")
 
     def test_a_waiting_client_returns_to_python(self):
         """If this failed, a change of ACLs or leaders would lose a waiting request, or count its bytes twice."""

@@ -97,7 +97,7 @@ class Weeks(Scene):
 
         async def run() -> None:
             async with await self.admin.consume(JOBS.topic, group="workers", protocol="share") as jobs:
-                left, until = count, self.clock.now + 2
+                left, until = count, self.clock.now + 4  # a new leader first waits 2 s for the holders of locks
                 while self.clock.now < until:
                     for job in await jobs.poll(timeout=0.2):
                         if (left := left - 1) < 0:
