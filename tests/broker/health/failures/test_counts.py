@@ -184,7 +184,7 @@ class DeadLetterTests(FailureCase):
             self.letters(1, error)
         self.letters(1, group="audit")
         letters = {row["pattern"]: row["letters"] for row in self.failures_of()["errors"]}
-        self.assertEqual(letters, {"A: a": 2, "A: b": 1, "A": 2, "": 2})
+        self.assertEqual(letters, {"A: a": 2, "A: b": 1, "": 4})
         self.assertEqual(
             {row["group"]: row["dead_letters"] for row in self.get("failures")["rows"]}, {"": 1, "billing": 7}
         )
@@ -193,7 +193,9 @@ class DeadLetterTests(FailureCase):
         """If this failed, a page would grow without limit, or lack the most frequent error."""
         for letter in "abcdefghijklmnopqrstuvwxyz":
             self.letters(1 + (letter == "z"), f"Error: {letter}")
-        self.assertEqual((len(self.errors()), self.errors()[0], self.count()), (MAX_ERRORS, (2, "Error: z"), (27, 0)))
+        *listed, others = self.errors()
+        self.assertEqual((len(listed), listed[0], others), (MAX_ERRORS, (2, "Error: z"), (6, "")))
+        self.assertEqual(self.count(), (27, 0))
 
     def test_errors_need_the_permission_to_read(self):
         """If this failed, a user would see contents of records, or names of topics, without an ACL for them."""
