@@ -4,12 +4,14 @@ import os
 from collections import Counter
 from dataclasses import fields, is_dataclass
 from random import Random
+from typing import Literal
 
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.client.core.records.building import encoded
 from nebula.client.serialization.instances import check_target
 from nebula.client.serialization.models import json_bytes
+from nebula.client.serialization.serializers import decode
 from nebula.errors import InvalidArgument
 from tests.client.generated_types import Types, module_of
 from tests.client.test_serialization import record_of
@@ -118,6 +120,16 @@ class EvaluatedTests(SynchronousTestCase):
         model = "class Page[T](pydantic.BaseModel):\n    item: T"
         values = "Page[Deleted](item=Deleted(7, ''))", "Page[Created](item=Created(7))"
         self.reads(model, "Page[Created] | Page[Deleted]", *values)
+
+    def test_text_and_bytes_as_the_whole_type(self):
+        """If this failed, a published text would become a dead letter, or lose its quotes."""
+        for value in "hello", '"quoted"', b"\xff":
+            record = record_of(encoded(value, "value"))
+            self.assertEqual(decode(record, "value", None, record.value, type(value)), value)
+
+    def test_a_boolean_is_no_literal_number(self):
+        """If this failed, `true` would arrive as 1."""
+        self.assertRaisesRegex(ValueError, "should be one of", record_of(b"[true]").json, list[Literal[1, 2]])
 
     def test_a_member_with_the_name_of_a_type(self):
         """If this failed, a property or a default would hide the type of a field, which would then be a string."""

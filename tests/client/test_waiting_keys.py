@@ -13,7 +13,7 @@ from nebula.client.core.jobs.policy import FailedAttempt, NoRetry, RetryRules, d
 from nebula.client.core.jobs.source import SourceOptions
 from nebula.client.core.membership.commits import CommittedOffset
 from nebula.model import TopicPartition
-from nebula.records.committed_progress import MAX_WAITING_KEYS, describe_waiting, metadata_of
+from nebula.records.committed_progress import MAX_WAITING_KEYS, WorkerCommit, describe_waiting, metadata_of
 from nebula.records.job_selection import JobSelection
 from nebula.records.record import build_batch
 from nebula.records.worker_orders import JobOrder
@@ -119,6 +119,18 @@ class WaitingKeyTests(WaitingKeyCase):
         self.worker()
         self.world.run(6.0)
         self.assert_each_once_in_order()
+
+    def test_a_retry_is_committed(self):
+        """If this failed, a worker that is killed after `job retry` would leave the key waiting for its old pause."""
+        self.begin([b"bad", b"good"] * 5)
+        self.failing.add(b"bad")
+        source = self.worker(seconds=lambda record: 0 if self.failing else 500, max_pause=60.0)
+        self.world.run(40.0)
+        self.failing.clear()
+        order = JobOrder("retry", True, "stars", 0, [(0, 10)], JobSelection(), ["retrying"])
+        self.assertEqual(self.world.call(source._carry_out(order)).jobs, 1)
+        (retry,) = WorkerCommit.decode((0, self.server.offset_metadata["g", "stars", 0])).retries
+        self.assertLessEqual(retry.due_ms, self.world.core.cluster.environment.wall_ms() + 1000)
 
     def test_a_slow_key(self):
         """If this failed, one record that takes long would stop its partition."""

@@ -257,6 +257,11 @@ def decode(record: Message, part: str, schema: Any, payload: bytes, into: Any, r
     :param reader: the parsed Avro schema whose aliases and defaults apply.
     :raises UndecodableRecord: the payload does not fit the schema, or the value does not fit `into`.
     """
+    if schema is None and (into is str or into is bytes):  # `publish` stores these as they are
+        try:
+            return payload.decode() if into is str else payload
+        except UnicodeDecodeError as error:
+            raise undecodable(record, f"the {part} is not UTF-8: {error}") from None
     is_json = schema is None or schema.kind == "JSON"
     read_plain, keeps_digits, read = json_steps(into)
     if read_plain is not None and is_json and reader is None and (model := read_plain(payload)) is not None:

@@ -88,14 +88,9 @@ class ValueDecoder:
         into, value = self._into, record.value
         if into is Message:
             return record
-        if into is bytes or value is None:
-            return value
-        if into is str:
-            try:
-                return value.decode()
-            except UnicodeDecodeError as error:
-                raise undecodable(record, f"the value is not UTF-8: {error}") from None
-        if (framed := self._parse_framing(value, record.headers)) is None:
+        if value is None:
+            return None
+        if into in (str, bytes) or (framed := self._parse_framing(value, record.headers)) is None:
             return decode(record, "value", None, value, into)
         if (schema := self._schemas.get(framed[0])) is None:
             raise undecodable(record, f"the value refers to schema {framed[0]}, which the client cannot find")
@@ -210,7 +205,8 @@ class BaseView[V](Mapping[str, V]):
         if len(partitions) > 1:
             raise InvalidArgument(
                 f"the key {key!r} has records in the partitions {partitions} of {self._topic}, so it has no version: "
-                "publish a tombstone to each of them, and then its records to one"
+                "save its records, publish a tombstone to each of these partitions, which clears its state, "
+                "and publish the records again to one, in the order of their timestamps"
             )
         partition = partitions[0] if partitions else partition_of(data, len(offsets))
         positions = () if partitions else _positions(offsets)

@@ -95,6 +95,7 @@ class ProduceRequestConditions(TypedDict, total=False):
     versions: list[int]
     new_keys: list[int]
     positions: list[int]
+    partition_count: int
 
 
 class ProduceRequestPartitionData(TypedDict, total=False):

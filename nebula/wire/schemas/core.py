@@ -5,6 +5,7 @@ Nebula adds two tags to Produce (`nebula.broker.kafka.conditions`):
 - `conditions`: with `by_id`, leave out the records whose ID is in the log. `versions` is empty, or has an offset for
   each record from which the topic with `topic_id` must have no record of its key. `new_keys` has the numbers of the
   records whose key a reader has not found before its `positions`, of which there is one for each partition.
+  `partition_count` is the highest count with which the sender has chosen the partition of a record.
 - `outcomes`: how many records were `stored` at `base_offset`. Unless all were, `offsets` has that of each record or of
   its original, -1 for a conflict, or -2 if the next row of `elsewhere` has the original's place.
 """
@@ -81,6 +82,7 @@ request 0 Produce 9 served 3-13 advertised-from 0
         versions int64[]
         new_keys int32[]
         positions int64[]
+        partition_count int32
 response 0 Produce 9
   responses []
     name string 0-12

@@ -1,6 +1,7 @@
 """IDs and versions with concurrent senders, lost responses, kills and failovers, judged by their history."""
 
 from collections import Counter, defaultdict
+from functools import partial
 from unittest.mock import patch
 
 from twisted.internet.defer import Deferred
@@ -201,3 +202,28 @@ class AddedPartitionSceneTests(SynchronousTestCase):
             scene.run_for(0.5)
             (first,) = scene.do(old.client.publish(TOPIC, self.key, "v", id="a"))
         self.assertEqual(scene.do(waiting), [first | {"duplicate": True}])
+
+
+class MovedIdSceneTests(SynchronousTestCase):
+    def test_a_sender_that_knows_more_partitions_than_the_leader(self):
+        """If this failed, an ID that moves between two old partitions would be stored again by a lagging leader."""
+        key = next(each for each in map(b"%d".__mod__, range(99)) if partition_of(each, 3) != partition_of(each, 5) < 3)
+        with Scene() as scene:
+            scene.do(scene.admin.create_topic(TOPIC, 3, 3))
+            old, new = (User(scene, name).client for name in ("old", "new"))
+            (first,) = scene.do(old.publish(TOPIC, key, "v", id="a"))
+            scene.do(old.publish(TOPIC, key, "v", partition=(moved_to := partition_of(key, 5)), id="b"))
+            nodes = [each.node for each in scene.members.values()]
+            view = next(node for node in nodes if node.replicas.by_name[TOPIC, moved_to].serving).view
+            old_topic = view.topic(TOPIC)
+            scene.do(scene.admin.add_partitions(TOPIC, 5))
+            scene.do(new.publish(TOPIC, key, "v", partition=4))
+            with patch.object(view, "topic", lambda *_arguments: old_topic):  # until the controller is asked
+                confirm = view.confirm_state
+
+                def catch_up():
+                    view.topic = partial(type(view).topic, view)
+                    return confirm()
+
+                with patch.object(view, "confirm_state", catch_up):
+                    self.assertEqual(scene.do(new.publish(TOPIC, key, "v", id="a")), [first | {"duplicate": True}])

@@ -85,6 +85,7 @@ class ConditionalAppend:
         new_keys = set(conditions["new_keys"])
         self._new_keys = [key for number, key in enumerate(self._keys) if number in new_keys and key is not None]
         self._positions = conditions["positions"]
+        self._is_sender_ahead = conditions["partition_count"] > len(topic.partitions)
         self._taken_keys = set[bytes]()
         """Those of the new keys that another partition may have."""
         self._ids = dict(records.ids()) if conditions["by_id"] else {}
@@ -142,7 +143,7 @@ class ConditionalAppend:
         """Look for the IDs and keys in other partitions, and in this log. The verdict must follow at once."""
         others, replica, topic = self._node.others, self._replica, self._topic
         if self._ids or self._new_keys:
-            await others.confirm_partition_count(replica)
+            await others.confirm_partition_count(replica, self._is_sender_ahead)
         if self._new_keys and self._is_same_topic:
             self._taken_keys = await others.find_keys(topic, index, self._new_keys, self._positions)
         with others.claim(replica, self._ids.values()) as claim:

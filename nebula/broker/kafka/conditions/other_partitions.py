@@ -7,6 +7,7 @@ These rules keep two leaders from both storing an ID, or the first record of a k
 
 1. A leader responds only when it knows the partition count of the one that asks. An append is refused if the count has
    changed since it began. A new leader first confirms its cluster state, so it knows what its predecessor knew.
+   So does a leader whose sender knows more partitions, and may have sent the ID elsewhere before.
 2. An append claims its IDs before it asks. So of two appends of one ID, at least one finds the other's claim or record.
    The lower partition goes on, and the other append is refused with a retriable error. A claim ends with its append.
 3. The version of a new key is a conflict unless its reader had the present partition count. So only the key's present
@@ -78,11 +79,11 @@ class OtherPartitions:
     _claims: set[IdClaim] = field(default_factory=set, init=False)
     _confirmed_terms: WeakKeyDictionary[Replica, Term] = field(default_factory=WeakKeyDictionary, init=False)
 
-    async def confirm_partition_count(self, replica: Replica) -> None:
-        """Follow rule 1 for a new leader. :raises Overloaded: the controller cannot confirm this node's state."""
-        if self._confirmed_terms.get(replica) != (term := replica.first_led_term):
+    async def confirm_partition_count(self, replica: Replica, is_sender_ahead: bool) -> None:
+        """Follow rule 1. :raises Overloaded: the controller cannot confirm this node's state."""
+        if self._confirmed_terms.get(replica) != (term := replica.first_led_term) or is_sender_ahead:
             if not await self.cluster.confirm_state():
-                raise Overloaded(f"the new leader of {replica.name} cannot tell yet whether partitions were added")
+                raise Overloaded(f"the leader of {replica.name} cannot tell yet whether partitions were added")
             self._confirmed_terms[replica] = term
 
     @contextmanager

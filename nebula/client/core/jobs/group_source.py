@@ -248,10 +248,8 @@ class GroupSource(JobSource[HandledOffsets]):
         ]
         result = WorkerResult(len(failed), sorted((job.record.offset, job.record.offset + 1) for job in failed))
         if order.verb == "retry":
-            for job in failed if order.execute else ():
-                self._resume(job)
-            return result
-        if "ready" in order.states and order.jobs.key is not None and order.jobs.error is None:
+            self._make_due(failed if order.execute else [])
+        elif "ready" in order.states and order.jobs.key is not None and order.jobs.error is None:
             result = self._discard_key(progress, order, failed)
         elif order.execute:
             self._discard(failed)
@@ -264,6 +262,13 @@ class GroupSource(JobSource[HandledOffsets]):
             except ClientError:
                 return None
         return result
+
+    def _make_due(self, jobs: list[GroupJob]) -> None:
+        """End the pauses of these jobs, also for a worker that takes over from the next commit."""
+        for job in jobs:
+            if (retry := job.partition.retries.get(job.record.offset)) is not None:
+                job.partition.retries[retry.offset] = retry._replace(due_ms=self._cluster.environment.wall_ms())
+            self._resume(job)
 
     def _discard_key(self, progress: HandledOffsets, order: JobOrder, failed: list[GroupJob]) -> WorkerResult:
         """Discard or count the records before the frontier of a key that has failed or has a position."""

@@ -25,19 +25,23 @@ class ConditionalRecord(PlainRecord):
     version: Version | None = None
     group: Sequence[PlainRecord] = ()
     """If not empty, the records that are stored together, and whose result is a list."""
+    partition_count = 0
+    """The count with which the caller has chosen its partition; 0 if the producer chooses."""
 
 
 class ConditionalBatch(OutgoingBatch):
     """A batch of `ConditionalRecord`s. Either none has a version, or all have one of the same topic, and a key of their
     own. It is the only batch in flight for its partition, because only the response tells how many records it has."""
 
-    __slots__ = ("keys", "position_count", "sent_at")
+    __slots__ = ("keys", "partition_count", "position_count", "sent_at")
 
     def __init__(self, serial: float, now: float, deadline: float) -> None:
         super().__init__(serial, now, deadline)
         self.closed = True  # for ordinary records
         self.keys: set[Any] | None = None
         """The keys that have a version; None if no more records may be added."""
+        self.partition_count = 0
+        """The highest count with which one of its records was routed."""
         self.position_count = 0
         """The number of positions that the versions of new keys have; 0 if there are none."""
         self.sent_at = now
@@ -66,6 +70,7 @@ class ConditionalBatch(OutgoingBatch):
             "versions": [each.offset for each in versions],
             "new_keys": [number for number, each in enumerate(versions) if each.positions],
             "positions": list(map(min, zip(*{each.positions for each in versions if each.positions}, strict=True))),
+            "partition_count": self.partition_count,
         }
 
     def report(self, tp: TopicPartition, base: int, outcomes: bodies.ProduceResponseOutcomes) -> None:
@@ -89,7 +94,7 @@ class ConditionalBatch(OutgoingBatch):
         self.targets, self.indices = [], []
 
 
-def with_conditions(row: Outgoing, record_id: Any, version: Any) -> Outgoing:
+def with_conditions(row: Outgoing, record_id: Any, version: Any, partition_count: int = 0) -> Outgoing:
     """A record with an ID or a version, each of which may be None. :raises InvalidRecord: one of them is invalid."""
     (key, value, headers, timestamp_ms), size, partition = row
     if headers:  # the ID of a record from which the headers were copied must not make this one a duplicate
@@ -101,7 +106,7 @@ def with_conditions(row: Outgoing, record_id: Any, version: Any) -> Outgoing:
         headers = (*headers, (ID_HEADER, record_id))
         size += ID_HEADER_BYTES + len(record_id)
     record = ConditionalRecord((key, value, headers, timestamp_ms))
-    record.id = record_id
+    record.id, record.partition_count = record_id, partition_count
     if version is not None:
         _check_version(version, key, partition)
         record.version, partition = version, version.partition

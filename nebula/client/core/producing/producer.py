@@ -427,6 +427,7 @@ class Producer:
             queue.awaited_calls -= 1
             self.pump_soon()
         batch.add(record, size, target, index)
+        batch.partition_count = max(batch.partition_count, record.partition_count, len(known.leaders))
         if record.version is not None and batch.keys is not None:
             batch.keys.add(record[0])
             batch.position_count = batch.position_count or len(record.version.positions)
