@@ -20,10 +20,19 @@ def appendix(name: str) -> str:
 
 def files() -> Iterator[tuple[Path, str]]:
     """Yield the path and the text of each generated file."""
-    from generators import commands_page, message_types, methods_page, metrics_page, problems_table, retries_table
+    from generators import (
+        admin_operations,
+        commands_page,
+        message_types,
+        methods_page,
+        metrics_page,
+        problems_table,
+        retries_table,
+    )
 
     for name, text in message_types.modules().items():
         yield ROOT / "nebula" / "wire" / "bodies" / f"{name}.py", text
+    yield ROOT / "nebula" / "operations" / "report_paths.py", admin_operations.report_paths()
     docs = ROOT / "docs"
     yield docs / "command.md", commands_page.with_commands((docs / "command.md").read_text(encoding="utf-8"))
     yield docs / "job-reference.md", retries_table.with_table((docs / "job-reference.md").read_text(encoding="utf-8"))

@@ -3,14 +3,15 @@
 from collections.abc import Iterator, Mapping
 from inspect import cleandoc
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, NotRequired, Union, get_args, get_origin, get_type_hints, is_typeddict
+from typing import Any, Literal, NotRequired, Union, get_args, get_origin, get_type_hints, is_typeddict
 
-from nebula.broker.admin.responses.changes import ACTIONS, ActionResponse
+from generators.admin_operations import operations_by_name, response_type
+from nebula.broker.admin.responses.changes import ActionResponse
 from nebula.broker.admin.responses.events import FOLLOW, EventGap, WatchedResponse
-from nebula.broker.admin.responses.lists import ResponseTime
-from nebula.broker.admin.responses.paths import LIST, ApiDetailPages, ApiPages
+from nebula.broker.admin.responses.lists import LIST, ResponseTime
 from nebula.broker.admin.responses.records import SEARCH, SearchLine
 from nebula.broker.health.monitoring.types import Event
+from nebula.broker.lifecycle.operations import AdminOperation
 
 HEAD = """# Console API
 
@@ -61,19 +62,14 @@ TYPE_NAMES = {str: "text", int: "integer", float: "number", bool: "boolean", Any
 
 def queries() -> Iterator[tuple[str, type, Mapping[str, str]]]:
     """Yield each GET path that is not a stream, with its response type and its parameters."""
-    details = get_type_hints(ApiDetailPages, include_extras=True)
-    pages = get_type_hints(ApiPages, include_extras=True)
-    for name in pages | details:
-        if name in pages and name != "events":
-            yield f"/api/{name}", *_signature(pages[name])
-        if name in details:
-            yield f"/api/{name}/NAME", *_signature(details[name])
+    for name, operation in operations_by_name("page").items():
+        if name != "events":
+            yield f"/api/{name}{'NAME' * name.endswith('/')}", response_type(operation), operation.parameters
 
 
-def _signature(hint: Any) -> tuple[type, Mapping[str, str]]:
-    """The response type and the parameters of a handler."""
-    handler, parameters = get_args(hint) if get_origin(hint) is Annotated else (hint, {})
-    return get_args(handler)[0], parameters
+def _action_row(action: AdminOperation) -> str:
+    parameters = (f"`{name}` ({meaning})" if meaning else f"`{name}`" for name, meaning in action.parameters.items())
+    return f"| `{action.name}` | {', '.join(parameters)} | {_description(action.run)} |\n"
 
 
 class ReferencePage:
@@ -117,8 +113,8 @@ class ReferencePage:
         ]
         parts += ["\n## Actions\n\n### POST /api/actions/NAME\n\n", CHANGES]
         parts += [
-            "| Name | Parameters |\n|---|---|\n",
-            *(f"| `{name}` | {parameters} |\n" for name, parameters in ACTIONS.items()),
+            "| Name | Parameters | Notes |\n|---|---|---|\n",
+            *(_action_row(action) for _name, action in sorted(operations_by_name("action").items())),
         ]
         parts += ["\n", *self._field_table(ActionResponse), "\n## Types\n"]
         for each in (Event, EventGap, WatchedResponse):
@@ -129,10 +125,10 @@ class ReferencePage:
         parts += [f"\n### {name}\n\n{_description(self._types[name])}\n\n{sections[name]}" for name in sorted(sections)]
         return "".join([*parts, "\n", DECODERS])
 
-    def _field_table(self, response_type: type) -> Iterator[str]:
+    def _field_table(self, typed_dict: type) -> Iterator[str]:
         """A table of a type's fields."""
         yield "| Field | Type | Description |\n|---|---|---|\n"
-        for name, hint in get_type_hints(response_type, include_extras=True).items():
+        for name, hint in get_type_hints(typed_dict, include_extras=True).items():
             kind, meaning = get_args(get_args(hint)[0] if get_origin(hint) is NotRequired else hint)
             yield f"| `{name}` | {self._type(kind)} | {meaning} |\n"
 
@@ -153,8 +149,8 @@ class ReferencePage:
         return TYPE_NAMES[hint]
 
 
-def _description(response_type: type) -> str:
-    return cleandoc(response_type.__doc__ or "").replace("\n", " ")
+def _description(subject: object) -> str:
+    return cleandoc(subject.__doc__ or "").replace("\n", " ")
 
 
 def _anchor(path: str) -> str:

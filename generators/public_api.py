@@ -15,9 +15,9 @@ from typing import Any, NamedTuple
 import click
 
 from generators import ROOT, console_api_page
+from generators.admin_operations import operations_by_name
 from generators.signatures import expanded_signature
 from nebula import tap
-from nebula.broker.admin.responses.changes import ACTIONS
 from nebula.broker.health.monitoring.metrics import METRICS
 from nebula.broker.settings import SETTABLE
 from nebula.cli.main import root
@@ -117,7 +117,7 @@ def _routes() -> Iterator[str]:
     yield from (route.replace(" ", " /") for route in ROUTES)
     yield from (f"GET {path.replace('NAME', '*')}" for path, _type, _parameters in console_api_page.queries())
     yield from ("GET /api/events", "GET /api/records")
-    yield from (f"POST /api/actions/{name}" for name in ACTIONS)
+    yield from (f"POST /api/actions/{name}" for name in operations_by_name("action"))
 
 
 def _entries() -> Entries:

@@ -6,7 +6,6 @@ from contextlib import suppress
 from functools import partial
 from itertools import dropwhile, islice
 from typing import Any, NamedTuple
-from uuid import uuid4
 
 from nebula.backup.catalog import BackupFailed
 from nebula.client import GroupRow, NebulaClient
@@ -23,6 +22,7 @@ from nebula.client.core.administration.admin import (
 )
 from nebula.client.core.administration.bulk_requests import MessageRow, send_rows
 from nebula.client.core.administration.groups import GROUP_TOPICS
+from nebula.client.core.administration.operations import is_hiding
 from nebula.client.core.connections.apis import (
     ALTER_CONFIGS,
     ALTER_SHARE_OFFSETS,
@@ -53,7 +53,7 @@ from nebula.records.batch import Header
 from nebula.records.legacy import in_format_v2
 from nebula.records.record import Record
 from nebula.wire import bodies
-from nebula.wire.errors import CLUSTER_AUTHORIZATION_FAILED, NONE, TOPIC_AUTHORIZATION_FAILED
+from nebula.wire.errors import CLUSTER_AUTHORIZATION_FAILED, NONE
 
 MAX_CONCURRENT_REQUESTS = 32
 """The number of concurrent small requests. One sync or election then serves many."""
@@ -599,30 +599,16 @@ class ClusterAccess:
         self._run(lambda deadline: cluster.retried(what, lambda: request(deadline), deadline))
 
     def hides_topics(self, denied: Iterable[str]) -> bool:
-        """Whether ACLs forbid this user to describe some topic names. Listings leave such topics out without an error.
-
-        :param denied: the names and prefixes of the ACLs that deny. A random name stands for all others.
-        """
-        cluster, names = self._core.cluster, [uuid4().hex, *denied]
-
-        async def request() -> bool:
-            await cluster.refresh(names)
-            known = cluster.metadata.topics
-            return any(name in known and known[name].error == TOPIC_AUTHORIZATION_FAILED for name in names)
-
-        return self._run(lambda deadline: cluster.retried("checking the access to topics", request, deadline))
+        """Whether ACLs forbid this user to describe some topics. `denied` has the names of the ACLs that deny."""
+        return self._run(lambda deadline: is_hiding(self._core.cluster, "topics", deadline, denied))
 
     def may_hide_groups(self) -> bool:
-        """Whether this user lacks DESCRIBE on the cluster, and on some groups, which listings then leave out.
-        A random name stands for all groups."""
+        """Whether this user lacks DESCRIBE on the cluster, and on some groups, which listings then leave out."""
         try:
             self.client.acls()  # it needs the same permission
         except ClientError as error:
             if error.kafka_code == CLUSTER_AUTHORIZATION_FAILED:
-                try:
-                    self.commits(uuid4().hex)
-                except ClientError:
-                    return True
+                return self._run(lambda deadline: is_hiding(self._core.cluster, "groups", deadline))
         return False
 
     def configured_groups(self) -> list[str] | None:

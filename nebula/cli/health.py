@@ -89,7 +89,7 @@ def group_lag(client: NebulaClient, name: str) -> tuple[list[Lag], GroupResponse
 
     report = None
     with suppress(ClientError):  # the client then computes the lag itself
-        report = fetch_report(client, report_paths.GROUP + f"{quote(name, safe='')}?current=1")
+        report = fetch_report(client, report_paths.GROUPS_PREFIX + f"{quote(name, safe='')}?current=1")
     if not report or not report.get("current"):
         return client.group_lag(name, seconds=True), report
     lags = []

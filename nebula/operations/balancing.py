@@ -103,7 +103,9 @@ def _bytes_to_copy(
     topics = sorted({tp.topic for tp in new_replicas})
     sizes = {}
     with feedback.leaving_out("the sizes of the partitions"):
-        reports = map_concurrently(lambda topic: fetch_report(client, report_paths.TOPIC + topic, timeout=None), topics)
+        reports = map_concurrently(
+            lambda topic: fetch_report(client, report_paths.TOPICS_PREFIX + topic, timeout=None), topics
+        )
         for topic, report in zip(topics, reports, strict=True):
             sizes.update({(topic, row["partition"]): row["bytes"] for row in (report["partitions"] if report else ())})
     return {tp: None if (size := sizes.get(tp)) is None else count * size for tp, count in new_replicas.items()}

@@ -36,6 +36,6 @@ def idle_groups(client: NebulaClient, idle_ms: int, topic: str | None) -> list[s
 
     :raises OperationFailed: the brokers are not Nebula's.
     """
-    if (names := fetch_report(client, report_paths.IDLE_GROUPS + str(idle_ms), timeout=None)) is None:
+    if (names := fetch_report(client, report_paths.IDLE_GROUPS_PREFIX + str(idle_ms), timeout=None)) is None:
         raise OperationFailed("only Nebula knows for how long a group has been idle. Name the groups instead")
     return [name for name in names if topic is None or any(tp[0] == topic for tp in client.group_offsets(name))]

@@ -37,7 +37,7 @@ def verify_mirror(client: NebulaClient, name: str, accept: Sequence[str], compar
         )
     request = json.dumps({"name": name, "job": uuid.uuid4().hex, "accept": accept, "records": compare_records})
     while True:  # the node delays each response, so the loop needs no pause
-        report = _fetch_report(client, report_paths.MIRROR_VERIFICATION + request)
+        report = _fetch_report(client, report_paths.MIRROR_VERIFY_PREFIX + request)
         if report["verification"] is not None:
             return report["verification"]
 

@@ -1,6 +1,7 @@
-"""The reports of the nodes, each with the type that the node returns, so that mypy checks both sides.
+"""The reports that commands fetch, with their handlers' return types, so that mypy checks both sides.
 
-The types describe this release. Read a field with `get` if nodes of the previous release leave it out.
+`make reference` generates this module from the declarations, for the names that the package uses. The types describe
+this release. Read a field with `get` if nodes of the previous release leave it out.
 """
 
 from typing import TYPE_CHECKING
@@ -34,24 +35,24 @@ class ReportPath[ReportT](str):
         return ReportPath(f"{self}{suffix}")
 
 
+BACKUPS: ReportPath[BackupsReport] = ReportPath("backups")
 CLUSTER: ReportPath[ClusterReport] = ReportPath("cluster")
 EVENTS: ReportPath[EventsReport] = ReportPath("events")
-MAP: ReportPath[MapResponse] = ReportPath("map")
-RAFT: ReportPath[RaftResponse] = ReportPath("raft")
-TOPICS: ReportPath[TopicsResponse] = ReportPath("topics")
-TOPIC: ReportPath[TopicResponse] = ReportPath("topics/")
-GROUPS: ReportPath[GroupsResponse] = ReportPath("groups")
-GROUP: ReportPath[GroupResponse] = ReportPath("groups/")
-IDLE_GROUPS: ReportPath[list[str]] = ReportPath("idle-groups/")
 FAILURES: ReportPath[FailuresResponse] = ReportPath("failures")
-RESTRICTED_QUEUES: ReportPath[RestrictedQueuesReport] = ReportPath("restricted-queues")
-READY: ReportPath[ReadinessReport] = ReportPath("ready")
-LOAD: ReportPath[LoadReport] = ReportPath("load")
+GROUPS: ReportPath[GroupsResponse] = ReportPath("groups")
+GROUPS_PREFIX: ReportPath[GroupResponse] = ReportPath("groups/")
+IDLE_GROUPS_PREFIX: ReportPath[list[str]] = ReportPath("idle-groups/")
 LEVELS: ReportPath[LevelsReport] = ReportPath("levels")
-SECURITY: ReportPath[SecurityReport] = ReportPath("security")
-BACKUPS: ReportPath[BackupsReport] = ReportPath("backups")
+LOAD: ReportPath[LoadReport] = ReportPath("load")
+MAP: ReportPath[MapResponse] = ReportPath("map")
+MIRROR_VERIFY_PREFIX: ReportPath[VerificationReport] = ReportPath("mirror/verify/")
 MIRRORS: ReportPath[MirrorsReport] = ReportPath("mirrors")
-MIRROR_VERIFICATION: ReportPath[VerificationReport] = ReportPath("mirror/verify/")
+RAFT: ReportPath[RaftResponse] = ReportPath("raft")
+READY: ReportPath[ReadinessReport] = ReportPath("ready")
+RESTRICTED_QUEUES: ReportPath[RestrictedQueuesReport] = ReportPath("restricted-queues")
+SECURITY: ReportPath[SecurityReport] = ReportPath("security")
 TIER_CHECK: ReportPath[TierCheckReport] = ReportPath("tier/check")
 TIER_KEPT: ReportPath[KeptRecordsReport] = ReportPath("tier/kept")
-TIER_TOPIC: ReportPath[TopicTierReport] = ReportPath("tier/topics/")
+TIER_TOPICS_PREFIX: ReportPath[TopicTierReport] = ReportPath("tier/topics/")
+TOPICS: ReportPath[TopicsResponse] = ReportPath("topics")
+TOPICS_PREFIX: ReportPath[TopicResponse] = ReportPath("topics/")

@@ -153,7 +153,7 @@ def skip_lost_records(
     :raises OperationFailed: the partition's leader knows no such object.
     """
     leader = client.leader(topic, partition).id
-    report = fetch_report(client, report_paths.TIER_TOPIC + topic, leader)
+    report = fetch_report(client, report_paths.TIER_TOPICS_PREFIX + topic, leader)
     rows = report.get("partitions", ()) if report else ()
     holes = [hole for row in rows if row["partition"] == partition for hole in row.get("holes", ())]
     lost = [range(first, end) for first, end, cause in holes if first <= offset < end and cause != "unreadable"]

@@ -41,6 +41,9 @@ SERVED = {
     for key, (schema, (low, high)) in _REQUESTS.items()
 }
 """The lowest and highest advertised version of each API."""
+ADMINISTER = NUMBERS["Administer"]
+VERSIONS = SERVED | {ADMINISTER: (0, 0)}
+"""The same with Nebula's private API, which only its own client is told of."""
 LOWEST = {key: low for key, (schema, (low, _high)) in _REQUESTS.items() if schema.advertised_from is not None}
 """The lowest version served, for APIs that advertise a lower one.
 Produce advertises 0 for librdkafka before 2.11.1 (gotcha 6)."""
@@ -76,7 +79,7 @@ class Request(NamedTuple):
 
 def _schema(direction: str, api_key: int, version: int) -> Schema:
     """The schema of a message. It describes served versions only, and would silently give wrong bytes for any other."""
-    low, high = SERVED.get(api_key, (1, 0))
+    low, high = VERSIONS.get(api_key, (1, 0))
     if not LOWEST.get(api_key, low) <= version <= high:
         raise UnsupportedVersion(api_key, version, -1)
     return SCHEMAS[direction, api_key]
@@ -120,7 +123,7 @@ def decode_request(frame: memoryview) -> Request:
     """Decode a request. :raises UnsupportedVersion: it is not served. :raises DecodeError: its bytes are not valid."""
     try:
         api_key, version, correlation_id = HEAD.unpack_from(frame)
-        low, high = SERVED.get(api_key, (1, 0))
+        low, high = VERSIONS.get(api_key, (1, 0))
         if not LOWEST.get(api_key, low) <= version <= high:
             raise UnsupportedVersion(api_key, version, correlation_id)
         at = HEAD.size

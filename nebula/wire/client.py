@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, cast
 
 from nebula.model import Buffer, DecodeError, NebulaError
-from nebula.wire import API_VERSIONS, INT, LOWEST, SERVED, decode_response, encode_request, errors, next_jobs
+from nebula.wire import API_VERSIONS, INT, LOWEST, VERSIONS, decode_response, encode_request, errors, next_jobs
 from nebula.wire.frames import FrameReader
 
 if TYPE_CHECKING:
@@ -65,7 +65,7 @@ class ClientConnection:
     def version(self, api_key: int, highest: int) -> int:
         """The version to use for an API, at most `highest`. :raises NotServed: the two sides have none in common."""
         low, high = self.served.get(api_key, (1, 0))
-        client_low, client_high = SERVED.get(api_key, (1, 0))
+        client_low, client_high = VERSIONS.get(api_key, (1, 0))
         chosen = min(high, client_high, highest)
         if chosen < max(low, LOWEST.get(api_key, client_low)):
             broker_support = f"supports versions {low}-{high}" if low <= high else "does not support it"

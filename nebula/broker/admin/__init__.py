@@ -3,7 +3,7 @@
 A caller reaches one node only, which takes the cluster's state from `nebula.broker.health.monitoring`. Begin with
 `console`: it handles the paths that `responses` describes, and `nebula.broker.http` serves them.
 
-- `path_handlers`: maps each path to its handler. `live_streams`: the updates that open consoles get.
+- `path_handlers`: declares the pages. `live_streams`: the updates that open consoles get.
 - `source`: the types of requests and responses. `decoders`: how keys and values are displayed.
 - `calls`: the calls between nodes that this package serves.
 - `event_archive`: a node's events on disk, and what the node led.
@@ -12,7 +12,7 @@ A caller reaches one node only, which takes the cluster's state from `nebula.bro
 - `search`, `partition_search`: record search. `console_users`: authentication and authorization.
 - `queues`: the jobs of share groups. `tiers`: the state of tiered storage. `schedules`: scheduled records.
 - `failures`: the dead letters and waiting retries of groups. `jobs`: lists and steers single jobs.
-- `actions`, `record_actions`, `acl_actions`, `node_actions`, `transaction_actions`: state-changing actions.
+- `actions`, `record_actions`, `acl_actions`, `node_actions`: state-changing actions.
 - `plans`, `node_plans`: the previews that the actions share with the CLI.
 - `retention_preview`: asks the leaders what other retention limits would delete.
 - `group_resets`: resets a group. `user_clients`: runs the client's core as a user, for all actions.

@@ -2,15 +2,24 @@
 
 import shlex
 from collections.abc import Callable
+from typing import Any
 
 from nebula.broker.admin.permissions import operation_of, principal_of, resource_of, words
+from nebula.broker.admin.responses.access import UsedRuleRow
 from nebula.broker.admin.tables import ActionBody, ActionOutcome, BadRequest, text
 from nebula.broker.admin.user_clients import UserClients
 from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.kafka.connection import Caller
+from nebula.broker.lifecycle.operations import (
+    AdminAcl,
+    admin_action,
+)
 from nebula.client.core.administration.acls import Acl, AclFilter
-from nebula.cluster.access.acls import ANYWHERE, CLUSTER_NAME, Filter, Operation, Pattern, Resource, Rule, describe_rule
+from nebula.cluster.access.acls import ANYWHERE, Filter, Pattern, Resource, Rule, describe_rule
 from nebula.errors.permissions import user_name
+
+RULE: dict[str, Any] = dict.fromkeys(UsedRuleRow.__annotations__, "")
+"""The parameters of both actions. A row of /api/rights is valid as it is."""
 
 
 def rule_of(body: ActionBody) -> Rule:
@@ -34,16 +43,15 @@ class Granter:
         self,
         snapshot: ClusterSnapshot,
         clients: UserClients,
-        check: Callable[[Caller, Operation, Resource, str], None],
         explain_no_effect: Callable[[Rule], str | None],
     ) -> None:
         self._snapshot = snapshot
         self._clients = clients
-        self._check = check
         self._explain_no_effect = explain_no_effect
 
+    @admin_action("right-add", AdminAcl.ALTER_CLUSTER, **RULE)
     async def add(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
-        self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+        """Add an ACL as in `/api/rights`. Only `user`, `do`, `kind` and `name` are required."""
         rule = rule_of(body)
         if rule in self._snapshot.state.access.acls.rules:
             raise BadRequest(f"This ACL already exists: {describe_rule(rule)}.", "", 409)
@@ -55,9 +63,9 @@ class Granter:
             warning=self._explain_no_effect(rule),
         )
 
+    @admin_action("right-remove", AdminAcl.ALTER_CLUSTER, **RULE)
     async def remove(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         """Remove exactly this ACL, and no similar one."""
-        self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         rule, acls = rule_of(body), self._snapshot.state.access.acls
         if rule not in acls.rules:
             raise BadRequest(f"There is no such ACL: {describe_rule(rule)}.", "", 404)

@@ -5,18 +5,15 @@ only if that shows the same. If it then changes less than its preview has counte
 """
 
 import shlex
-from collections.abc import Awaitable, Callable, Collection, Mapping
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import cast
 
 from attrs import define
 
-from nebula.broker.admin.acl_actions import Granter
 from nebula.broker.admin.chaos import Chaos
 from nebula.broker.admin.group_resets import discarded_retries, reset
 from nebula.broker.admin.groups import GroupDetails
-from nebula.broker.admin.jobs.actions import JobActions
-from nebula.broker.admin.node_actions import NodeRemoval
 from nebula.broker.admin.plans import (
     Applicable,
     MakePlan,
@@ -27,8 +24,6 @@ from nebula.broker.admin.plans import (
     warn_of_more_partitions,
     warn_of_release,
 )
-from nebula.broker.admin.record_actions import RecordActions
-from nebula.broker.admin.responses.access import UsedRuleRow
 from nebula.broker.admin.responses.changes import ActionResponse, ChangedValue
 from nebula.broker.admin.tables import (
     ActionBody,
@@ -41,11 +36,22 @@ from nebula.broker.admin.tables import (
     text,
 )
 from nebula.broker.admin.topics import existing_topic
-from nebula.broker.admin.transaction_actions import abort_open_transaction
 from nebula.broker.admin.user_clients import UserClients
 from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.kafka.connection import Caller
+from nebula.broker.lifecycle.operations import (
+    AdminAcl,
+    AdminOperation,
+    admin_action,
+)
 from nebula.client.core.administration.admin import GROUP, TOPIC
+from nebula.client.core.administration.open_transactions import (
+    OpenTransaction,
+    abort_transaction,
+    open_transactions,
+    select_for_abort,
+)
+from nebula.client.core.client import Core
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.config_units import in_words, plain_number
 from nebula.cluster.configs import DEFINITIONS, BadConfig
@@ -55,92 +61,58 @@ from nebula.wire.queue_restrictions import RESUME_CHANGES, pause_changes
 MAX_PAUSE_S = 365 * 86_400
 MAX_LISTED_CHANGES = 500
 """The maximum number of changes listed in one response."""
-PARAMETERS: Mapping[str, Collection[str]] = {
-    "publish": ("topic", "key", "value", "headers", "partition"), "topic-resend": ("topic", "group", "all_groups"),
-    "topic-grow": ("topic", "partitions"), "schedule-cancel": ("topic", "id"),
-    "transaction-abort": ("transaction",), "topic-create": ("topic", "partitions", "replicas", "configs"),
-    "topic-configure": ("topic", "configs"), "topic-delete": ("topic", "id"),
-    "group-reset": ("group", "topic", "to", "partition"), "group-configure": ("group", "configs"),
-    "group-delete": ("group",), "node-yield": ("node",), "node-drain": ("node", "fewer"), "node-remove": ("node",),
-    "chaos": ("do", "node", "other", "seconds"), "right-add": UsedRuleRow.__required_keys__,
-    "group-pause": ("group", "seconds"), "group-resume": ("group",),
-    "job-retry": ("group", "jobs", "error", "key", "all"),
-    "job-discard": ("group", "jobs", "error", "key", "all", "state"),
-    "job-resend": ("group", "jobs", "error", "key", "all", "all_groups"),
-    "right-remove": UsedRuleRow.__required_keys__,
-}  # fmt: skip
-"""The parameters of each action, besides `preview` and `plan`. A misspelt one is refused,
-because the action could discard records without it. Other names are ignored, as in all releases.
-"""
+
+
+def check_parameters(action: AdminOperation, body: ActionBody) -> None:
+    """Refuse a misspelt parameter, because the action could discard records without it. Other names are ignored."""
+    known = {"preview", "plan", *action.parameters}
+    for unknown in sorted(body.keys() - known):
+        if remedy := suggest_name(unknown, sorted(known - body.keys())):
+            raise BadRequest(f"{action.name} has no parameter {unknown!r}.", remedy)
+
+
+async def run_action(action: AdminOperation, body: ActionBody, reader: Caller) -> ActionResponse:
+    """Execute or preview an action that the user is permitted. :raises BadRequest: it is not possible."""
+    execute, planned = not body.get("preview"), PlannedEffect(0, None)
+    if execute and planned_offsets(body) is not None:
+        planned = PlannedEffect.of(plan := cast(ActionBody, body["plan"]))
+        if not (await action.run(body, reader, False)).matches(plan):
+            problem = "Nothing was changed, because the state is no longer that of the preview."
+            raise BadRequest(problem, "Check the new preview, and confirm it.", 412, "NEB-2406")
+    outcome = await action.run(body, reader, execute)
+    changes, shortfall = list(outcome.changes[:MAX_LISTED_CHANGES]), outcome.describe_shortfall(planned)
+    return {
+        "done": execute,
+        "text": f"{outcome.text} {shortfall}" if shortfall else outcome.text,
+        "command": outcome.command,
+        "changes": changes,
+        "warning": outcome.warning,
+        "shortfall": shortfall,
+        "plan": None if execute else outcome.plan(),
+    }
 
 
 @define(eq=False, repr=False, slots=False, kw_only=True)
 class Actions:
-    """The actions, by their names in /api/actions.
+    """The actions on topics, groups and transactions.
     Each gets its parameters, the user, and whether to execute or only preview."""
 
     _snapshot: ClusterSnapshot
     _clients: UserClients
-    _records: RecordActions
-    _jobs: JobActions
     _group_details: GroupDetails
-    _mover: NodeRemoval
-    _granter: Granter
     _check: Callable[[Caller, Operation, Resource, str], None]
     _chaos: Chaos
 
-    def __attrs_post_init__(self) -> None:
-        self._by_name: dict[str, Callable[[ActionBody, Caller, bool], Awaitable[ActionOutcome]]] = {
-            "publish": self._records.publish,
-            "topic-resend": self._records.resend,
-            "transaction-abort": partial(abort_open_transaction, self._clients, self._check),
-            "schedule-cancel": self._records.cancel_schedule,
-            "topic-grow": self._grow,
-            "topic-create": self._create,
-            "topic-configure": self._configure,
-            "topic-delete": self._delete,
-            "group-reset": self._reset,
-            "group-configure": self._configure_group,
-            "group-delete": self._delete_group,
-            "group-pause": self._pause,
-            "group-resume": self._resume,
-            **self._jobs.by_name(),
-            "node-yield": self._mover.give_up,
-            "node-drain": self._mover.drain,
-            "node-remove": self._mover.remove,
-            "right-add": self._granter.add,
-            "right-remove": self._granter.remove,
-            "chaos": self._inject_fault,
-        }
-
-    async def act(self, name: str, body: ActionBody, reader: Caller) -> ActionResponse:
-        """Execute or preview an action. :raises BadRequest: it is not possible."""
-        if name not in self._by_name:
-            raise BadRequest(f"There is no action {name!r}.", suggest_name(name, self._by_name), 404)
-        known = {"preview", "plan", *PARAMETERS[name]}
-        for unknown in sorted(body.keys() - known):
-            if remedy := suggest_name(unknown, sorted(known - body.keys())):
-                raise BadRequest(f"{name} has no parameter {unknown!r}.", remedy)
-        execute, planned = not body.get("preview"), PlannedEffect(0, None)
-        if execute and planned_offsets(body) is not None:
-            planned = PlannedEffect.of(plan := cast(ActionBody, body["plan"]))
-            if not (await self._by_name[name](body, reader, False)).matches(plan):
-                problem = "Nothing was changed, because the state is no longer that of the preview."
-                raise BadRequest(problem, "Check the new preview, and confirm it.", 412, "NEB-2406")
-        outcome = await self._by_name[name](body, reader, execute)
-        changes, shortfall = list(outcome.changes[:MAX_LISTED_CHANGES]), outcome.describe_shortfall(planned)
-        return {
-            "done": execute,
-            "text": f"{outcome.text} {shortfall}" if shortfall else outcome.text,
-            "command": outcome.command,
-            "changes": changes,
-            "warning": outcome.warning,
-            "shortfall": shortfall,
-            "plan": None if execute else outcome.plan(),
-        }
-
+    @admin_action(
+        "chaos",
+        AdminAcl.ALTER_CLUSTER,
+        early=True,
+        do="one of the `deeds` of `/api/chaos`",
+        node="",
+        other="the other end of a `cut`",
+        seconds="default 60",
+    )
     async def _inject_fault(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
-        self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
         return await self._chaos.act(body, list(self._snapshot.nodes), execute)
 
     async def _planned[PlanT: Applicable](self, planner: MakePlan[PlanT], reader: Caller, execute: bool) -> PlanT:
@@ -148,6 +120,14 @@ class Actions:
 
     # ── topics ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
+    @admin_action(
+        "topic-create",
+        AdminAcl.BY_HANDLER,
+        topic="",
+        partitions="optional",
+        replicas="optional",
+        configs='optional, such as `{"retention.ms": "3d"}`',
+    )
     async def _create(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         topic, configs = text(body, "topic"), _parse_configs(body)
         partitions, replicas = (body_integer(body, name, -1, (1 << 15) - 1) for name in ("partitions", "replicas"))
@@ -160,9 +140,9 @@ class Actions:
         command = shlex.join([*words, *(word for name, value in configs.items() for word in ("-c", f"{name}={value}"))])
         return ActionOutcome(f"The topic {topic} {'was' if execute else 'would be'} created.", command)
 
+    @admin_action("topic-grow", AdminAcl.ALTER_TOPIC, topic="", partitions="the new total")
     async def _grow(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         name, total = text(body, "topic"), body_integer(body, "partitions", 0, (1 << 15) - 1)
-        self._check(reader, Operation.ALTER, Resource.TOPIC, name)
         topic = existing_topic(name, self._snapshot)
         await self._clients.run(
             reader, lambda core, deadline: core.admin.add_partitions(name, total, deadline, not execute)
@@ -174,9 +154,11 @@ class Actions:
             f"{warn_of_more_partitions(topic.configs)} Partitions cannot be removed.",
         )
 
+    @admin_action(
+        "topic-configure", AdminAcl.ALTER_TOPIC_CONFIGS, topic="", configs="an object; `null` restores a default"
+    )
     async def _configure(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         name, configs = text(body, "topic"), _parse_configs(body)
-        self._check(reader, Operation.ALTER_CONFIGS, Resource.TOPIC, name)
         topic = existing_topic(name, self._snapshot)
         await self._alter_configs(TOPIC, name, configs, reader, execute=False)  # validates them
         topics, built_in = self._snapshot.state.topics, {k: v.default for k, v in DEFINITIONS.items()}
@@ -196,11 +178,16 @@ class Actions:
             reader, lambda core, deadline: core.admin.alter_configs(name, configs, deadline, kind, not execute)
         )
 
+    @admin_action(
+        "topic-delete",
+        AdminAcl.DESCRIBE_TOPIC,
+        topic="",
+        id="optional, so that a later topic of that name is not deleted",
+    )
     async def _delete(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         name = text(body, "topic")
-        self._check(reader, Operation.DESCRIBE, Resource.TOPIC, name)
         topic = existing_topic(name, self._snapshot)
-        self._check(reader, Operation.DELETE, Resource.TOPIC, name)
+        self._check(reader, Operation.DELETE, Resource.TOPIC, name)  # a missing topic is reported first, as by the CLI
         if body.get("id", topic.topic_id) != topic.topic_id:
             raise BadRequest(f"{name} has another ID: it was deleted and created again.", "Reload the page.", 409)
         plan = await self._planned(partial(plan_topic_deletion, name, topic.configs), reader, execute)
@@ -217,10 +204,12 @@ class Actions:
 
     # ── groups ──────────────────────────────────────────────────────────────────────────────────────────────────────
 
+    @admin_action(
+        "group-configure", AdminAcl.ALTER_GROUP_CONFIGS, group="", configs="an object; `null` restores a default"
+    )
     async def _configure_group(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         group = text(body, "group")
         configs = _parse_configs(body)
-        self._check(reader, Operation.ALTER_CONFIGS, Resource.GROUP, group)
         own = self._snapshot.state.group_configs.get(group, {})
         before = self._group_details.in_effect(own)
         await self._alter_configs(GROUP, group, configs, reader, execute=False)  # validates them
@@ -230,6 +219,7 @@ class Actions:
             await self._alter_configs(GROUP, group, configs, reader, execute)
         return _config_outcome("group", group, configs, before, after, execute)
 
+    @admin_action("group-pause", AdminAcl.DESCRIBE_GROUP, group="a queue", seconds="optional")
     async def _pause(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         group, seconds = await self._queue_name(body, reader), body_integer(body, "seconds", -1, MAX_PAUSE_S)
         if not seconds:
@@ -241,6 +231,7 @@ class Actions:
         verb = "was" if execute else "would be"
         return ActionOutcome(f"{group} {verb} paused {duration}. Running jobs finish.", command)
 
+    @admin_action("group-resume", AdminAcl.DESCRIBE_GROUP, group="a queue")
     async def _resume(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         group = await self._queue_name(body, reader)
         await self._alter_configs(GROUP, group, RESUME_CHANGES, reader, execute)
@@ -254,9 +245,9 @@ class Actions:
         self._check(reader, Operation.ALTER_CONFIGS, Resource.GROUP, group)
         return group
 
+    @admin_action("group-delete", AdminAcl.DELETE_GROUP, group="")
     async def _delete_group(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         group = text(body, "group")
-        self._check(reader, Operation.DELETE, Resource.GROUP, group)
         partitions = (await self._planned(partial(plan_group_deletion, group), reader, execute=False)).partitions
         warning = await self._clients.run(reader, partial(warn_of_release, {group: partitions}))
         retries = (await self._planned(partial(plan_group_deletion, group), reader, execute)).retries
@@ -264,12 +255,42 @@ class Actions:
         summary = f"The group {group} and its offsets {'were' if execute else 'would be'} deleted."
         return ActionOutcome(summary + discarded_retries(retries, execute), command, identity=retries, warning=warning)
 
+    @admin_action(
+        "group-reset",
+        AdminAcl.READ_GROUP,
+        AdminAcl.READ_TOPIC,
+        group="",
+        topic="",
+        to='`earliest`, `latest`, a Unix time, or an offset for each partition, such as `{"0": 17}`',
+        partition="limits the first three to one partition, in which `next` skips one record",
+    )
     async def _reset(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         group, topic = text(body, "group"), text(body, "topic")
-        self._check(reader, Operation.READ, Resource.GROUP, group)
-        self._check(reader, Operation.READ, Resource.TOPIC, topic)
         return await self._clients.run(
             reader, partial(reset, group, existing_topic(topic, self._snapshot), body, execute)
+        )
+
+    @admin_action("transaction-abort", AdminAcl.BY_HANDLER, transaction="as in `/api/transactions`")
+    async def _abort_transaction(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
+        name = text(body, "transaction")
+
+        async def run(core: Core, deadline: float) -> list[OpenTransaction]:
+            selected = select_for_abort(await open_transactions(core.cluster, deadline), name)
+            if selected[0].name:
+                self._check(reader, Operation.WRITE, Resource.TRANSACTIONAL_ID, name)
+            else:
+                self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+            for each in selected if execute else ():
+                await abort_transaction(core.cluster, each, deadline)
+            return selected
+
+        transactions = await self._clients.run(reader, run)
+        return ActionOutcome(
+            f"The transaction {name} {'was' if execute else 'would be'} aborted.",
+            shlex.join(["nebula", "txn", "abort", name]),
+            warning="read_committed consumers never receive its records, "
+            "and its producer must start a new transaction.",
+            identity=[(each.producer_id, each.producer_epoch, each.since_ms) for each in transactions],
         )
 
 

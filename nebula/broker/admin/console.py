@@ -5,13 +5,14 @@ Responses are built from memory, and long ones in slices.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from inspect import isawaitable
 from typing import cast
 from urllib.parse import parse_qs, unquote
 
 from twisted.internet.defer import Deferred
 
 from nebula.broker.admin.acl_actions import Granter
-from nebula.broker.admin.actions import Actions
+from nebula.broker.admin.actions import Actions, check_parameters, run_action
 from nebula.broker.admin.calls import (
     find_time_range,
     get_tier_status,
@@ -28,7 +29,7 @@ from nebula.broker.admin.failures import FailureHandlers
 from nebula.broker.admin.groups import GroupDetails
 from nebula.broker.admin.jobs.actions import JobActions
 from nebula.broker.admin.jobs.listing import JobLister
-from nebula.broker.admin.jobs.operations import job_operations
+from nebula.broker.admin.jobs.operations import JobOperations
 from nebula.broker.admin.jobs.worker_orders import WorkerOrders
 from nebula.broker.admin.jobs.worker_waits import WaitReporter
 from nebula.broker.admin.leader_calls import ELECTION_S, LeaderCalls, with_retries
@@ -45,6 +46,7 @@ from nebula.broker.admin.responses.cluster import (
     ConsolePermissions,
     ReaderResponse,
 )
+from nebula.broker.admin.responses.lists import ResponseTime
 from nebula.broker.admin.responses.records import SearchLine
 from nebula.broker.admin.retention_preview import RetentionPreview
 from nebula.broker.admin.schedules import ScheduleHandlers
@@ -54,6 +56,8 @@ from nebula.broker.admin.tables import (
     BadRequest,
     not_caught_up,
     query_text,
+    suggest_name,
+    text,
 )
 from nebula.broker.admin.tiers import TierHandlers
 from nebula.broker.admin.topics import no_topic
@@ -70,7 +74,13 @@ from nebula.broker.health.monitoring.report_rounds import ReportRounds
 from nebula.broker.health.monitoring.types import Event
 from nebula.broker.kafka.api_table import Calls
 from nebula.broker.kafka.connection import ANONYMOUS, Caller
-from nebula.broker.lifecycle.operations import AdminOperation, AdminReport, ReportAcl
+from nebula.broker.lifecycle.operations import (
+    AdminAcl,
+    AdminOperation,
+    ReportRequest,
+    admin_report,
+    operations_of,
+)
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.turns import Turns
 from nebula.broker.schedules.service import Schedules
@@ -83,8 +93,6 @@ from nebula.errors.words import join_names
 from nebula.model import NebulaError, NodeName, Offset
 
 MAX_SEARCHES = 4
-EARLY_PATHS = frozenset(("cluster", "me", "stop", "nodes", "raft", "map", "events", "history", "timeline", "chaos"))
-"""The paths that a node serves before it has caught up, because they help to find out why it has not."""
 
 
 class Console(NodeService):
@@ -146,7 +154,6 @@ class Console(NodeService):
             readers=readers,
             identity=identity,
             turns=turns,
-            wall_ms=wall_ms,
             permissions=acls,
             chaos=chaos,
             group_details=group_details,
@@ -160,7 +167,7 @@ class Console(NodeService):
         )
         self._streams = LiveStreams(events, self._answer)
         self._rounds = ReportRounds(self._snapshot, calls, self._clock, turns, events.add, self._update_streams)
-        self._actions, self._jobs = self._make_actions(leader_calls, group_details, acls)
+        self._add_routes(leader_calls, group_details, acls)
 
     async def _update_streams(self) -> bool:
         await self._events.settle_in_slices(self._turns.next)
@@ -180,32 +187,28 @@ class Console(NodeService):
         WorkerOrders(self._clock, calls)
         list_used_acls.serve(calls, lambda: needed(self._authorizer))
 
-    def _make_actions(
-        self, calls: LeaderCalls, group_details: GroupDetails, acls: AclHandlers
-    ) -> tuple[Actions, JobActions]:
+    def _add_routes(self, calls: LeaderCalls, group_details: GroupDetails, acls: AclHandlers) -> None:
         snapshot, clients, check = self._snapshot, self.clients, self._readers.check
         records = RecordActions(snapshot, clients, check, self._schedules, self._wall_ms)
-        jobs = JobActions(
+        self._jobs = JobActions(
             cluster=self._cluster,
             calls=calls,
             clients=clients,
             records=records,
             failures=self._failures,
             check=check,
+            sees=self._readers.sees,
             audit=self._authorizer.audit,
         )
         actions = Actions(
-            snapshot=snapshot,
-            clients=clients,
-            records=records,
-            jobs=jobs,
-            group_details=group_details,
-            mover=NodeRemoval(snapshot, clients, self._hand_over, check),
-            granter=Granter(snapshot, clients, check, acls.explain_no_effect),
-            check=check,
-            chaos=self._chaos,
+            snapshot=snapshot, clients=clients, group_details=group_details, check=check, chaos=self._chaos
         )
-        return actions, jobs
+        nodes, granter = (
+            NodeRemoval(snapshot, clients, self._hand_over),
+            Granter(snapshot, clients, acls.explain_no_effect),
+        )
+        self._actions = {each.name: each for each in operations_of(actions, records, self._jobs, nodes, granter)}
+        self._pages = {each.name: each for each in operations_of(self._path_handlers)}
 
     def _hand_over(self, name: NodeName) -> Awaitable[object]:
         return with_retries(self._clock, lambda: self._calls.ask(name, transfer_leaderships))
@@ -260,11 +263,21 @@ class Console(NodeService):
         return await self.answer([unquote(part) for part in route.split("/")], parse_qs(query), reader)
 
     async def _answer(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
-        self._readers.check_path(reader, path)
-        if path[0] not in EARLY_PATHS:
+        page = self._pages.get(path[0] + "/" * (len(path) - 1)) if "/" not in path[0] else None
+        if page is None:
+            lists = (name for name in self._pages if not name.endswith("/"))
+            hint = suggest_name(path[0], lists) or 'The manual\'s page "Console API" lists the paths.'
+            raise BadRequest(f"There is no /api/{'/'.join(path)}.", hint, 404)
+        request = ReportRequest("".join(path[1:]), reader, query)
+        for acl in page.required_acls(lambda _resource: request.argument):
+            self._readers.check(reader, *acl)
+        if not page.is_early:
             self._check_caught_up()
+        await self._events.settle_in_slices(self._turns.next)
         with self._readers.without_suggestions(reader):
-            return await self._path_handlers.answer(path, query, reader)
+            response = await outcome if isawaitable(outcome := page.run(request)) else outcome
+        now: ResponseTime = {"at": self._wall_ms() / 1000, "last_event": self._events.event_id}
+        return {**now, **response}
 
     def _check_caught_up(self) -> None:
         """:raises BadRequest: this node has not caught up since its start, so it may lack topics, groups and ACLs."""
@@ -357,12 +370,17 @@ class Console(NodeService):
                 "The parameters are not a JSON object with valid Unicode strings and finite numbers.",
                 'Send an object such as {"topic": "orders"}.',
             )
-        if name != "chaos":
+        if (action := self._actions.get(name)) is None:
+            raise BadRequest(f"There is no action {name!r}.", suggest_name(name, self._actions), 404)
+        if not action.is_early:
             self._check_caught_up()
         await self._rounds.fresh()
         try:
+            check_parameters(action, body)
+            for acl in action.required_acls(lambda resource: text(body, resource.name.lower())):
+                self._readers.check(reader, *acl)
             with self._readers.without_suggestions(reader):
-                response = await self._actions.act(name, body, reader)
+                response = await run_action(action, body, reader)
         except (BadRequest, ClientError) as error:
             refused = error if isinstance(error, BadRequest) else refusal_of(error)
             refused.code = refused.action_code or refused.code
@@ -376,10 +394,13 @@ class Console(NodeService):
             self._tell(name, f"{who}{effect}")
         return response
 
+    @admin_report("", AdminAcl.BY_HANDLER)
+    async def _report_page(self, request: ReportRequest) -> ResponseBody:
+        """Serve a page over the Kafka port, if no other report has its path."""
+        return await self.report(request.argument, request.reader)
+
     def operations(self) -> Iterator[AdminOperation]:
-        """Every path below /api is also a report."""
-        yield AdminReport("", ReportAcl.BY_CONTENT, lambda request: self.report(*request))
-        yield from job_operations(self.report, self._jobs)
+        return operations_of(self, JobOperations(self.report, self._jobs))
 
     def stopping(self) -> None:
         """Stop polling the other nodes, and end the actions in progress."""

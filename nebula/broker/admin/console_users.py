@@ -22,7 +22,7 @@ from nebula.broker.security.clients.exchange import (
     CredentialsUnverifiable,
     Reply,
 )
-from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
+from nebula.cluster.access.acls import Operation, Resource
 from nebula.errors.client import NotAuthorised
 
 if TYPE_CHECKING:
@@ -246,18 +246,3 @@ class ConsoleUsers:
             if error.status == 404 and not self.sees_all(reader):
                 error.remedy = ""
             raise
-
-    def check_path(self, reader: Caller, path: list[str]) -> None:
-        """Check that the reader may see this path.
-
-        The cluster, a topic or a group requires the permission to describe it.
-        Every user may request their own details, and lists, which contain only what they may see.
-
-        :raises BadRequest: the permission is missing.
-        """
-        if len(path) == 2 and path[0] in ("topics", "tiers", "schedules", "lifetime"):
-            self.check(reader, Operation.DESCRIBE, Resource.TOPIC, path[1])
-        elif len(path) == 2 and path[0] in ("groups", "jobs"):
-            self.check(reader, Operation.DESCRIBE, Resource.GROUP, path[1])
-        elif path[0] not in ("topics", "groups", "me"):
-            self.check(reader, Operation.DESCRIBE, Resource.CLUSTER, CLUSTER_NAME)

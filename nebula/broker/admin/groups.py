@@ -11,6 +11,7 @@ from nebula.broker.admin.responses.groups import (
     ConsumerGroupRow,
     GroupResponse,
     GroupsResponse,
+    GroupSummary,
     QueueNotice,
     QueuesResponse,
     RestrictionsRow,
@@ -221,6 +222,7 @@ class GroupHandlers:
             "held_up": report.get("held_up"),
             "current": report.get("current", False),
             "topics": list(report["topics"]),
+            "topics_incomplete": None,
             "coordinator": coordinator,
             "configs": self._details.configs(name, protocol),
             "queue": await self._details.queue(name, report["partitions"]) if protocol == "share" else None,
@@ -228,6 +230,42 @@ class GroupHandlers:
             "failures": None,
             "waiting": None,
         }
+
+
+def hide_topics(group: GroupSummary, may_see: Callable[[str], bool]) -> set[str]:
+    """Remove the topics that the reader may not see from a group's summary, and return them."""
+    if hidden := {name for name in group["topics"] if not may_see(name)}:
+        group["topics"] = [name for name in group["topics"] if name not in hidden]
+        group["topics_incomplete"] = "You may not describe all of its topics."
+        if _mentions(group["trouble"] or "", hidden):
+            group["trouble"] = "It has a problem with a topic that you may not describe."
+    return hidden
+
+
+def hide_topic_details(group: GroupResponse, may_see: Callable[[str], bool]) -> None:
+    """Remove those topics from a group's page, with the rows and the sentences that name them."""
+    hidden = hide_topics(group, may_see)
+
+    def visible(texts: list[str]) -> list[str]:
+        return [text for text in texts if not _mentions(text, hidden)]
+
+    group["partitions"] = [row for row in group["partitions"] if may_see(row["topic"])]
+    group["members"] = [
+        {**member, "reads": [row for row in member["reads"] if may_see(row["topic"])]} for member in group["members"]
+    ]
+    group["rebalances"] = [
+        {**row, "text": row["cause"] if _mentions(row["text"], hidden) else row["text"], "notes": visible(row["notes"])}
+        for row in group["rebalances"]
+    ]
+    if (queue := group["queue"]) is not None:
+        queue["partitions"] = [row for row in queue["partitions"] if may_see(row["topic"])]
+        queue["limits"] = visible(queue["limits"])
+    if (waiting := group["waiting"]) is not None:
+        waiting["sentences"] = visible(waiting["sentences"])
+
+
+def _mentions(text: str, names: set[str]) -> bool:
+    return any(name in text for name in names)
 
 
 def _notice(is_paused: bool, unattended: int, retries: int, letters: int) -> str:
@@ -246,6 +284,7 @@ def _group_row(coordinator: NodeName, report: GroupReport, dead_letters: int | N
     return {
         **report,
         "topics": list(report["topics"]),
+        "topics_incomplete": None,
         "coordinator": coordinator,
         "partitions": report.get("partitions"),
         "held_up": report.get("held_up"),

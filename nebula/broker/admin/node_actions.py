@@ -12,9 +12,12 @@ from nebula.broker.admin.user_clients import UserClients
 from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.health.monitoring.partition_health import partitions_in_words
 from nebula.broker.kafka.connection import Caller
+from nebula.broker.lifecycle.operations import (
+    AdminAcl,
+    admin_action,
+)
 from nebula.client.core.administration.admin import reassign, unregister
 from nebula.client.core.client import Core
-from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.topics import PartitionPlacement
 from nebula.errors.words import format_count
 from nebula.model import NodeName, TopicPartition
@@ -28,18 +31,17 @@ class NodeRemoval:
     _clients: UserClients
     _hand_over: Callable[[NodeName], Awaitable[object]]
     """Makes a node transfer its leaderships."""
-    _check: Callable[[Caller, Operation, Resource, str], None]
 
-    def _node(self, body: ActionBody, reader: Caller) -> NodeName:
-        self._check(reader, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+    def _node(self, body: ActionBody) -> NodeName:
         name = text(body, "node")
         if name not in self._snapshot.nodes:
             raise BadRequest(f"There is no node {name!r}.", suggest_name(name, self._snapshot.nodes), 404)
         return name
 
+    @admin_action("node-yield", AdminAcl.ALTER_CLUSTER, node="")
     async def give_up(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         """Transfer a node's leaderships to others. Partitions that prefer it return after a few seconds."""
-        name = self._node(body, reader)
+        name = self._node(body)
         if name not in self._snapshot.reporting:
             raise BadRequest(f"{name} is unreachable.", "Other nodes take over its leaderships if they can.", 409)
         led = [health.expected.name for health in self._snapshot.health.values() if health.leader == name]
@@ -62,9 +64,15 @@ class NodeRemoval:
             for index, info in enumerate(topic.partitions)
         }
 
+    @admin_action(
+        "node-drain",
+        AdminAcl.ALTER_CLUSTER,
+        node="",
+        fewer="if true, partitions that no other node can take lose a replica",
+    )
     async def drain(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         """Move all of a node's replicas to the other nodes."""
-        name, nodes, placement = self._node(body, reader), self._nodes(), self._placement(attrgetter("goal"))
+        name, nodes, placement = self._node(body), self._nodes(), self._placement(attrgetter("goal"))
         racks = {nodes[each].id: rack for each, rack in self._snapshot.state.racks.items()}
         moves = plan_drain_moves(placement, [*nodes.values()], racks, nodes[name], bool(body.get("fewer")))
         names = {each.id: each.name for each in nodes.values()}
@@ -97,9 +105,10 @@ class NodeRemoval:
             warning,
         )
 
+    @admin_action("node-remove", AdminAcl.ALTER_CLUSTER, node="")
     async def remove(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         """Unregister a node that was drained and stopped."""
-        node = self._nodes()[self._node(body, reader)]
+        node = self._nodes()[self._node(body)]
         check_removable(self._placement(attrgetter("listed")), node, not execute)
         if execute:
             await self._clients.run(reader, lambda core, deadline: unregister(core.cluster, node.id, deadline))

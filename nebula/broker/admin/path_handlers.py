@@ -1,10 +1,9 @@
-"""The handlers of the console's API paths that are not streams."""
+"""The console's pages: the API paths that are not streams."""
 
 import time
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
-from inspect import isawaitable
-from typing import Any, cast
+from typing import Any
 
 from twisted.internet.defer import Deferred, gatherResults
 
@@ -19,24 +18,35 @@ from nebula.broker.admin.cluster import ClusterHandlers
 from nebula.broker.admin.console_users import ConsoleUsers
 from nebula.broker.admin.event_archive import ArchivedPeriod
 from nebula.broker.admin.failures import FailureHandlers
-from nebula.broker.admin.groups import GroupDetails, GroupHandlers
+from nebula.broker.admin.groups import GroupDetails, GroupHandlers, hide_topic_details, hide_topics
 from nebula.broker.admin.jobs.listing import JobLister
 from nebula.broker.admin.jobs.worker_waits import WaitReporter
 from nebula.broker.admin.merged_events import MergedEvents, recent_changes
 from nebula.broker.admin.permissions import AclHandlers
 from nebula.broker.admin.raft import DIGITS, LETTERS, NOBODY, SEVERAL, UNHEARD, RaftHandlers
+from nebula.broker.admin.responses.access import AccessCheckResponse, AclsResponse, UsersResponse
+from nebula.broker.admin.responses.changes import ChaosResponse
 from nebula.broker.admin.responses.cluster import (
     ClusterResponse,
     ConsolePermissions,
+    NodesResponse,
     ReaderResponse,
+    TimelineResponse,
 )
 from nebula.broker.admin.responses.events import EventsResponse
-from nebula.broker.admin.responses.groups import GroupResponse, GroupsResponse, QueuesResponse
-from nebula.broker.admin.responses.jobs import JobsResponse
-from nebula.broker.admin.responses.lists import ResponseTime
+from nebula.broker.admin.responses.groups import (
+    FailuresResponse,
+    GroupResponse,
+    GroupsResponse,
+    QueuesResponse,
+    TransactionsResponse,
+)
+from nebula.broker.admin.responses.jobs import JOB_LIST_PARAMETERS, JobsResponse
+from nebula.broker.admin.responses.lists import LIST
 from nebula.broker.admin.responses.mirrors import MirroredPartitionRow, MirroredResponse, MirrorsResponse
-from nebula.broker.admin.responses.partitions import HistoryResponse, MapResponse, MemoryGap, TopicLetters
-from nebula.broker.admin.responses.paths import ApiDetailPages, ApiPages, ItemResponse, PageResponse
+from nebula.broker.admin.responses.partitions import HistoryResponse, MapResponse, MemoryGap, RaftResponse, TopicLetters
+from nebula.broker.admin.responses.schedules import SchedulesResponse, TopicSchedulesResponse
+from nebula.broker.admin.responses.tiers import TieredTopicResponse, TiersResponse
 from nebula.broker.admin.responses.topics import RetentionStatus, TopicResponse, TopicsResponse
 from nebula.broker.admin.retention_preview import RetentionPreview
 from nebula.broker.admin.schedules import ScheduleHandlers
@@ -62,22 +72,28 @@ from nebula.broker.control.links import Links
 from nebula.broker.health.monitoring.cluster_health import ClusterAssessment
 from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.health.monitoring.traffic_history import sum_traffic
-from nebula.broker.health.monitoring.types import Event
+from nebula.broker.health.monitoring.types import Event, StopResponse
 from nebula.broker.kafka.connection import Caller
+from nebula.broker.lifecycle.operations import (
+    AdminAcl,
+    ReportRequest,
+    admin_page,
+)
 from nebula.broker.mirrors.types import MirrorStatus
 from nebula.broker.process.clock import with_timeout
 from nebula.broker.process.turns import Pace, Turns
-from nebula.cluster.access.acls import Operation, Resource
+from nebula.cluster.access.acls import Resource
 from nebula.cluster.topics import INTERNAL
 from nebula.model import NebulaError, NodeName
 
 ResponseBody = dict[str, Any]
 """A response of one of the types in `console.responses`, with the common fields. It is encoded as JSON."""
 MirrorStatuses = Callable[[], Awaitable[list[MirrorStatus]]]
+INTERNAL_TOPICS = "`1` includes internal topics"
 
 
 class PathHandlers:
-    """The handlers of the API paths that are not streams. `responses` has their response types."""
+    """Declares the pages, and applies the reader's permissions to their content."""
 
     def __init__(
         self,
@@ -90,7 +106,6 @@ class PathHandlers:
         readers: ConsoleUsers,
         identity: Identity,
         turns: Turns,
-        wall_ms: Callable[[], int],
         permissions: AclHandlers,
         chaos: Chaos,
         group_details: GroupDetails,
@@ -103,102 +118,67 @@ class PathHandlers:
         retention: RetentionPreview,
     ) -> None:
         """`permissions_of` returns a reader's permissions, and `me` also the details of the connection."""
-        self._snapshot, self._events, self._jobs, self._turns = snapshot, events, jobs, turns
+        self._snapshot, self._events, self._jobs = snapshot, events, jobs
         self._permissions_of, self._readers, self._retention = permissions_of, readers, retention
-        self._identity, self._wall_ms, self._failures, self._workers = identity, wall_ms, failures, workers
-        calls = links.peer_calls
+        self._identity, self._failures, self._workers = identity, failures, workers
+        self._describe_reader, self._permissions, self._chaos, self._tiers = me, permissions, chaos, tiers
+        self._mirror_statuses, self._schedules, self._pace = mirror_statuses, schedules, partial(Pace, turns)
+        self._calls = calls = links.peer_calls
         self._groups = GroupHandlers(
             snapshot, lambda node, call, name: _within_page_time(turns, calls.ask(node, call, name)), group_details
         )
-        health = ClusterAssessment(snapshot, links, events.gone)
-        self._cluster = ClusterHandlers(snapshot, health)
-        pace = partial(Pace, turns)
-        self._topics = TopicHandlers(snapshot, lambda: self._groups.readers(pace()))
-        history, raft = HistoryHandlers(snapshot, calls, readers, time.time), RaftHandlers(snapshot)
-        self._pages: ApiPages = {
-            "cluster": lambda _query, reader: self._overview(reader),
-            "me": lambda _query, reader: me(reader),
-            "stop": lambda query, _reader: health.check_stop(self._nodes(query)),
-            "nodes": lambda _query, _reader: self._cluster.nodes(),
-            "map": lambda query, reader: raft.map(query, self._topic_filter(reader), pace()),
-            "raft": lambda query, reader: raft.rows(query, self._topic_filter(reader)),
-            "topics": self._topic_rows,
-            "tiers": lambda query, reader: tiers.rows(query, self._topic_filter(reader), pace()),
-            "schedules": schedules.rows,
-            "mirrors": lambda query, _reader: mirrors(mirror_statuses, query),
-            "mirrored": lambda query, _reader: mirrored(mirror_statuses, query),
-            "groups": lambda query, reader: self._group_rows(query, reader, pace()),
-            "failures": failures.rows,
-            "queues": self._queue_notices,
-            "transactions": lambda query, reader: transactions(
-                snapshot,
-                lambda node: calls.ask(node, list_open_transactions),
-                self._groups.readers(pace()),
-                partial(readers.sees, reader),
-                query,
-            ),
-            "history": lambda query, reader: history.history(query, reader, pace()),
-            "timeline": lambda query, reader: timeline(self._visible_events(reader), query),
-            "events": self._later_events,
-            "rights": lambda query, _reader: permissions.list_acls(query, pace()),
-            "users": lambda query, reader: permissions.users(query, reader, pace()),
-            "may": lambda query, _reader: permissions.may(query),
-            "chaos": lambda _query, _reader: chaos.status(),
-        }
-        self._detail_handlers = self._detail_pages(schedules, tiers)
+        self._health = ClusterAssessment(snapshot, links, events.gone)
+        self._cluster, self._raft = ClusterHandlers(snapshot, self._health), RaftHandlers(snapshot)
+        self._topics = TopicHandlers(snapshot, lambda: self._groups.readers(self._pace()))
+        self._history = HistoryHandlers(snapshot, calls, readers, time.time)
 
-    def _detail_pages(self, schedules: ScheduleHandlers, tiers: TierHandlers) -> ApiDetailPages:
+    @admin_page("cluster", AdminAcl.DESCRIBE_CLUSTER, early=True)
+    def _overview(self, request: ReportRequest) -> ClusterResponse:
+        snapshot, reader = self._snapshot, request.reader
+        sees_all = self._readers.sees_all(reader)
         return {
-            "topics": self._topic,
-            "schedules": schedules.one,
-            "lifetime": self._lifetime,
-            "tiers": lambda name, _query, _reader: tiers.one(name),
-            "groups": self._group_page,
-            "jobs": self._job_page,
+            "cluster": self._identity.cluster,
+            "seen_from": snapshot.me,
+            "version": __version__,
+            **self._cluster.cluster(),
+            "history": sum_traffic(node_snapshot.traffic_samples for node_snapshot in snapshot.nodes.values()),
+            "worst_lag": self._groups.worst(partial(self._readers.sees, reader, Resource.GROUP)),
+            "groups_incomplete": self._missing_groups(reader) or self._groups.unmeasured(),
+            "lately": self._events.recent_changes() if sees_all else recent_changes(self._visible_events(reader)),
+            "console": self._permissions_of(reader),
         }
 
-    async def answer(self, path: list[str], query: Query, reader: Caller) -> ResponseBody:
-        """The response for a path below /api, from the current snapshot.
+    @admin_page("me", AdminAcl.BY_CONTENT, early=True)
+    def _me(self, request: ReportRequest) -> ReaderResponse:
+        return self._describe_reader(request.reader)
 
-        :raises BadRequest: there is no such path or thing, or a parameter is not valid.
-        """
-        await self._events.settle_in_slices(self._turns.next)
-        page = cast(PageResponse[ResponseBody] | None, self._pages.get(path[0]))
-        detail = cast(ItemResponse[ResponseBody] | None, self._detail_handlers.get(path[0]))
-        if len(path) == 1 and page is not None:
-            outcome = page(query, reader)
-            answer = await outcome if isawaitable(outcome) else outcome
-        elif len(path) == 2 and detail is not None:
-            answer = await detail(path[1], query, reader)
-        else:
-            hint = suggest_name(path[0], self._pages) or 'The manual\'s page "Console API" lists the paths.'
-            raise BadRequest(f"There is no /api/{'/'.join(path)}.", hint, 404)
-        now: ResponseTime = {"at": self._wall_ms() / 1000, "last_event": self._events.event_id}
-        return {**now, **answer}
+    @admin_page("stop", AdminAcl.DESCRIBE_CLUSTER, early=True, node="a node that you plan to stop; may be repeated")
+    def _check_stop(self, request: ReportRequest) -> StopResponse:
+        names = request.query.get("node", [])
+        unknown = [name for name in names if name not in self._snapshot.nodes]
+        if unknown or not names:
+            known = ", ".join(self._snapshot.nodes)
+            raise BadRequest(
+                f"There is no node {unknown[0]!r}." if unknown else "Specify a node.", f"The nodes are {known}."
+            )
+        return self._health.check_stop(names)
 
-    def _topic_filter(self, reader: Caller) -> Callable[[str], bool]:
-        return partial(self._readers.sees, reader, Resource.TOPIC)
+    @admin_page("nodes", AdminAcl.DESCRIBE_CLUSTER, early=True)
+    def _nodes(self) -> NodesResponse:
+        return self._cluster.nodes()
 
-    def _visible_events(self, reader: Caller) -> Iterator[Event]:
-        return filter(partial(self._readers.sees_event, reader), self._events.events())
-
-    def _later_events(self, query: Query, reader: Caller) -> EventsResponse:
-        later = self._events.after(query_text(query, "after"))
-        return {"entries": [each.as_stream_event for each in later if self._readers.sees_event(reader, each.event)]}
-
-    async def _topic_rows(self, query: Query, reader: Caller) -> TopicsResponse:
-        response = await self._topics.rows(query, self._topic_filter(reader), Pace(self._turns))
+    @admin_page("topics", AdminAcl.BY_CONTENT, **LIST, internal=INTERNAL_TOPICS)
+    async def _topic_rows(self, request: ReportRequest) -> TopicsResponse:
+        _argument, reader, query = request
+        response = await self._topics.rows(query, self._topic_filter(reader), self._group_filter(reader), self._pace())
         for row in response["rows"] if self._missing_groups(reader) else ():
             row["groups"] = row["groups"] or None
         return response
 
-    def _missing_groups(self, reader: Caller) -> str | None:
-        """Why there may be more groups than this reader is shown; None if there are none."""
-        hidden = None if self._readers.sees_every(reader, Resource.GROUP) else "You may not describe every group."
-        return self._groups.incomplete() or hidden
-
-    async def _topic(self, name: str, _query: Query, reader: Caller) -> TopicResponse:
+    @admin_page("topics/", AdminAcl.DESCRIBE_TOPIC)
+    async def _topic(self, request: ReportRequest) -> TopicResponse:
         """A topic, with those of its groups that the reader may know of."""
+        name, reader, _query = request
         response = await self._topics.one(name)
         response["groups"] = [
             row for row in response["groups"] if self._readers.sees(reader, Resource.GROUP, row["group"])
@@ -212,20 +192,52 @@ class PathHandlers:
         response["may_publish"] = is_open and is_permitted
         return response
 
-    async def _lifetime(self, name: str, _query: Query, reader: Caller) -> RetentionStatus:
-        self._readers.check(reader, Operation.DESCRIBE_CONFIGS, Resource.TOPIC, name)
-        if name not in self._snapshot.state.topics.topics:
-            raise no_topic(name, self._snapshot)
-        return await self._retention.status(name, partial(self._readers.sees, reader, Resource.GROUP))
+    @admin_page("lifetime/", AdminAcl.DESCRIBE_TOPIC, AdminAcl.DESCRIBE_TOPIC_CONFIGS)
+    async def _lifetime(self, request: ReportRequest) -> RetentionStatus:
+        if request.argument not in self._snapshot.state.topics.topics:
+            raise no_topic(request.argument, self._snapshot)
+        return await self._retention.status(request.argument, self._group_filter(request.reader))
 
-    async def _group_rows(self, query: Query, reader: Caller, pace: Pace) -> GroupsResponse:
-        may_see = partial(self._readers.sees, reader, Resource.GROUP)
-        return await self._groups.rows(query, may_see, pace, await self._failures.letters_by_group())
+    @admin_page("schedules", AdminAcl.DESCRIBE_CLUSTER, **LIST)
+    async def _schedule_rows(self, request: ReportRequest) -> SchedulesResponse:
+        return await self._schedules.rows(request.query, request.reader)
 
-    async def _queue_notices(self, query: Query, reader: Caller) -> QueuesResponse:
-        may_see = partial(self._readers.sees, reader, Resource.GROUP)
-        letters, retries = await self._failures.letters_by_group(), await self._failures.retries_by_group()
-        return await self._groups.notices(query, may_see, Pace(self._turns), letters, retries)
+    @admin_page(
+        "schedules/",
+        AdminAcl.DESCRIBE_TOPIC,
+        q="only the schedule with this ID, and those of the next 1,000 whose ID or key contains it",
+        recurring="`1` lists only rules",
+    )
+    async def _topic_schedules(self, request: ReportRequest) -> TopicSchedulesResponse:
+        return await self._schedules.one(request.argument, request.query, request.reader)
+
+    @admin_page("tiers", AdminAcl.DESCRIBE_CLUSTER, **LIST)
+    async def _tier_rows(self, request: ReportRequest) -> TiersResponse:
+        return await self._tiers.rows(request.query, self._topic_filter(request.reader), self._pace())
+
+    @admin_page("tiers/", AdminAcl.DESCRIBE_TOPIC)
+    async def _tiered_topic(self, request: ReportRequest) -> TieredTopicResponse:
+        return await self._tiers.one(request.argument)
+
+    @admin_page(
+        "mirrors",
+        AdminAcl.DESCRIBE_CLUSTER,
+        brief="`1`: only stopped and failing partitions, up to 30 of each mirror",
+    )
+    async def _mirrors(self, request: ReportRequest) -> MirrorsResponse:
+        return await mirrors(self._mirror_statuses, request.query)
+
+    @admin_page("mirrored", AdminAcl.DESCRIBE_CLUSTER, **LIST, mirror="the name of the mirror")
+    async def _mirrored(self, request: ReportRequest) -> MirroredResponse:
+        return await mirrored(self._mirror_statuses, request.query)
+
+    @admin_page("groups", AdminAcl.BY_CONTENT, **LIST)
+    async def _group_rows(self, request: ReportRequest) -> GroupsResponse:
+        letters = await self._failures.letters_by_group()
+        response = await self._groups.rows(request.query, self._group_filter(request.reader), self._pace(), letters)
+        for row in response["rows"]:
+            hide_topics(row, self._topic_filter(request.reader))
+        return response
 
     async def _group(self, name: str, query: Query, reader: Caller) -> GroupResponse:
         is_current = query_text(query, "current") == "1"
@@ -234,15 +246,21 @@ class PathHandlers:
         await self._failures.add_to(response, reader, is_current)
         return response
 
-    async def _group_page(self, name: str, query: Query, reader: Caller) -> GroupResponse:
-        response = await self._group(name, query, reader)
+    @admin_page(
+        "groups/", AdminAcl.DESCRIBE_GROUP, current="`1` measures the lag now, which reads a record of each partition"
+    )
+    async def _group_page(self, request: ReportRequest) -> GroupResponse:
+        response = await self._group(request.argument, request.query, request.reader)
         if (queue := response["queue"]) is not None:
-            queue["ready_is_exact"] = await self._jobs.count_ready(response, reader) is not None
+            queue["ready_is_exact"] = await self._jobs.count_ready(response, request.reader) is not None
         else:
-            response["waiting"] = await self._workers.describe_waits(response, reader)
+            response["waiting"] = await self._workers.describe_waits(response, request.reader)
+        hide_topic_details(response, self._topic_filter(request.reader))
         return response
 
-    async def _job_page(self, name: str, query: Query, reader: Caller) -> JobsResponse:
+    @admin_page("jobs/", AdminAcl.DESCRIBE_GROUP, **JOB_LIST_PARAMETERS)
+    async def _job_page(self, request: ReportRequest) -> JobsResponse:
+        name, reader, query = request
         try:
             group = await self._group(name, query, reader)
         except BadRequest as refused:
@@ -252,29 +270,113 @@ class PathHandlers:
             group = await self._group(name, query, reader)
         return await self._jobs.page(group, query, reader)
 
-    def _overview(self, reader: Caller) -> ClusterResponse:
-        snapshot, sees_all = self._snapshot, self._readers.sees_all(reader)
+    @admin_page("failures", AdminAcl.DESCRIBE_CLUSTER, **LIST)
+    async def _failure_rows(self, request: ReportRequest) -> FailuresResponse:
+        return await self._failures.rows(request.query, request.reader)
+
+    @admin_page("queues", AdminAcl.DESCRIBE_CLUSTER, **LIST)
+    async def _queue_notices(self, request: ReportRequest) -> QueuesResponse:
+        letters, retries = await self._failures.letters_by_group(), await self._failures.retries_by_group()
+        may_see = self._group_filter(request.reader)
+        return await self._groups.notices(request.query, may_see, self._pace(), letters, retries)
+
+    @admin_page("transactions", AdminAcl.DESCRIBE_CLUSTER, **LIST)
+    async def _transactions(self, request: ReportRequest) -> TransactionsResponse:
+        return await transactions(
+            self._snapshot,
+            lambda node: self._calls.ask(node, list_open_transactions),
+            self._groups.readers(self._pace()),
+            partial(self._readers.sees, request.reader),
+            request.query,
+        )
+
+    @admin_page(
+        "raft",
+        AdminAcl.DESCRIBE_CLUSTER,
+        early=True,
+        topic="only the partitions of this topic",
+        partition="only this partition of the topic",
+        **LIST,
+        internal=INTERNAL_TOPICS,
+    )
+    def _raft_rows(self, request: ReportRequest) -> RaftResponse:
+        return self._raft.rows(request.query, self._topic_filter(request.reader))
+
+    @admin_page("map", AdminAcl.DESCRIBE_CLUSTER, early=True, internal=INTERNAL_TOPICS)
+    async def _map(self, request: ReportRequest) -> MapResponse:
+        return await self._raft.map(request.query, self._topic_filter(request.reader), self._pace())
+
+    @admin_page(
+        "rights",
+        AdminAcl.DESCRIBE_CLUSTER,
+        **LIST,
+        unused="`1` lists only unused ACLs",
+        user="only the ACLs that name this user",
+    )
+    async def _acls(self, request: ReportRequest) -> AclsResponse:
+        return await self._permissions.list_acls(request.query, self._pace())
+
+    @admin_page("users", AdminAcl.DESCRIBE_CLUSTER, **LIST)
+    async def _users(self, request: ReportRequest) -> UsersResponse:
+        return await self._permissions.users(request.query, request.reader, self._pace())
+
+    @admin_page(
+        "may",
+        AdminAcl.DESCRIBE_CLUSTER,
+        user="the user",
+        do="the operation; default `read`",
+        kind="the resource type; default `topic`",
+        name="the resource name",
+        host="the client's IP address",
+    )
+    def _check_access(self, request: ReportRequest) -> AccessCheckResponse:
+        return self._permissions.may(request.query)
+
+    @admin_page(
+        "history",
+        AdminAcl.DESCRIBE_CLUSTER,
+        early=True,
+        at="the time; a negative number is relative to now",
+        seconds="the length of the period that follows: 60 by default, at most 600",
+    )
+    async def _past_period(self, request: ReportRequest) -> HistoryResponse:
+        return await self._history.history(request.query, request.reader, self._pace())
+
+    @admin_page(
+        "timeline",
+        AdminAcl.DESCRIBE_CLUSTER,
+        early=True,
+        ts="the `ts` of a row of `lately` in `/api/cluster`",
+        node="the `node` of the same row",
+    )
+    def _timeline(self, request: ReportRequest) -> TimelineResponse:
+        return timeline(self._visible_events(request.reader), request.query)
+
+    @admin_page("chaos", AdminAcl.DESCRIBE_CLUSTER, early=True)
+    def _faults(self) -> ChaosResponse:
+        return self._chaos.status()
+
+    @admin_page("events", AdminAcl.DESCRIBE_CLUSTER, early=True)
+    def _later_events(self, request: ReportRequest) -> EventsResponse:
+        """The events for a client of the Kafka port. Over HTTP they are a stream."""
+        later = self._events.after(query_text(request.query, "after"))
         return {
-            "cluster": self._identity.cluster,
-            "seen_from": snapshot.me,
-            "version": __version__,
-            **self._cluster.cluster(),
-            "history": sum_traffic(node_snapshot.traffic_samples for node_snapshot in snapshot.nodes.values()),
-            "worst_lag": self._groups.worst(partial(self._readers.sees, reader, Resource.GROUP)),
-            "groups_incomplete": self._missing_groups(reader) or self._groups.unmeasured(),
-            "lately": self._events.recent_changes() if sees_all else recent_changes(self._visible_events(reader)),
-            "console": self._permissions_of(reader),
+            "entries": [each.as_stream_event for each in later if self._readers.sees_event(request.reader, each.event)]
         }
 
-    def _nodes(self, query: Query) -> list[NodeName]:
-        names = query.get("node", [])
-        unknown = [name for name in names if name not in self._snapshot.nodes]
-        if unknown or not names:
-            known = ", ".join(self._snapshot.nodes)
-            raise BadRequest(
-                f"There is no node {unknown[0]!r}." if unknown else "Specify a node.", f"The nodes are {known}."
-            )
-        return names
+    def _topic_filter(self, reader: Caller) -> Callable[[str], bool]:
+        return partial(self._readers.sees, reader, Resource.TOPIC)
+
+    def _group_filter(self, reader: Caller) -> Callable[[str], bool]:
+        return partial(self._readers.sees, reader, Resource.GROUP)
+
+    def _visible_events(self, reader: Caller) -> Iterator[Event]:
+        return filter(partial(self._readers.sees_event, reader), self._events.events())
+
+    def _missing_groups(self, reader: Caller) -> str | None:
+        """Why there may be more groups than this reader is shown; None if there are none."""
+        hidden = None if self._readers.sees_every(reader, Resource.GROUP) else "You may not describe every group."
+        return self._groups.incomplete() or hidden
 
 
 def _within_page_time[T](turns: Turns, call: Deferred[T]) -> Deferred[T]:

@@ -15,6 +15,10 @@ from nebula.broker.admin.topics import existing_topic
 from nebula.broker.admin.user_clients import TIMEOUT_S, UserClients
 from nebula.broker.health.monitoring.cluster_snapshot import ClusterSnapshot
 from nebula.broker.kafka.connection import Caller
+from nebula.broker.lifecycle.operations import (
+    AdminAcl,
+    admin_action,
+)
 from nebula.broker.schedules.service import MAX_LISTED, Schedules
 from nebula.client.core.client import Core
 from nebula.client.core.jobs.resending import Resend, Resent
@@ -59,13 +63,18 @@ class RecordActions:
     _schedules: Schedules
     _wall_ms: Callable[[], int]
 
-    def _topic(self, name: str, reader: Caller, operation: Operation) -> Topic:
-        self._check(reader, operation, Resource.TOPIC, name)
-        return existing_topic(name, self._snapshot)
-
+    @admin_action(
+        "publish",
+        AdminAcl.WRITE_TOPIC,
+        topic="",
+        key='a string, `{"base64": "AP8="}` or `null`',
+        value="like `key`",
+        headers='`[{"name", "value"}]`',
+        partition="",
+    )
     async def publish(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         topic = text(body, "topic")
-        count = len(self._topic(topic, reader, Operation.WRITE).partitions)
+        count = len(existing_topic(topic, self._snapshot).partitions)
         partition = body.get("partition")
         if partition is not None and (type(partition) is not int or partition not in range(count)):
             raise BadRequest(f"{topic} has no partition {partition!r}.", f"Its partitions are 0 to {count - 1}.")
@@ -89,11 +98,11 @@ class RecordActions:
 
         return await self._clients.run(reader, run)
 
+    @admin_action("schedule-cancel", AdminAcl.WRITE_TOPIC, topic="", id='a string or `{"base64": "AP8="}`')
     async def cancel_schedule(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
         topic, schedule_id = text(body, "topic"), _parameter(body, "id")
         if schedule_id is None:
             raise BadRequest("id is missing.", "It must be the ID of a schedule.")
-        self._check(reader, Operation.WRITE, Resource.TOPIC, topic)
         name = existing_topic(schedule_topic(topic), self._snapshot).name
         shown, due_ms = printable(schedule_id), await self._find_deliveries(topic, schedule_id, reader)
         if execute:
@@ -127,9 +136,11 @@ class RecordActions:
         rows = [row for row in status["next"] if row["id"] == schedule_id.decode(errors="backslashreplace")]
         return [row["due_ms"] for row in rows] if rows or status["pending"] == len(status["next"]) else None
 
+    @admin_action("topic-resend", AdminAcl.READ_TOPIC, topic="", group="optional", all_groups="optional")
     async def resend(self, body: ActionBody, reader: Caller, execute: bool) -> ActionOutcome:
+        """Resend about 10,000 of a topic's dead letters."""
         group = None if body.get("group") is None else text(body, "group")
-        topic = self._topic(text(body, "topic"), reader, Operation.READ).name
+        topic = existing_topic(text(body, "topic"), self._snapshot).name
         outcome = await self.resend_letters([topic], group, ALL_JOBS, body, reader, execute)
         options = [*(() if group is None else ("--group", group)), *["--all-groups"] * (body.get("all_groups") is True)]
         return outcome._replace(command=shlex.join(["nebula", "topic", "resend", topic, *options, "--yes"]))

@@ -15,7 +15,11 @@ from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.change_refusals import ConfigRefused, NotCaughtUp, UnknownTopic
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumed_offsets import ConsumedRounds
-from nebula.broker.lifecycle.operations import ReportRequest
+from nebula.broker.lifecycle.operations import (
+    AdminAcl,
+    ReportRequest,
+    admin_report,
+)
 from nebula.broker.process.clock import NodeClock
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.broker.replicas.rounds import visit_slowly
@@ -49,6 +53,7 @@ class RetentionPreview:
         describe_replicas.serve(self._calls, self._replicas_here)
         plan_retention.serve(self._calls, self._plans_here)
 
+    @admin_report("retention/", AdminAcl.ALTER_TOPIC_CONFIGS)
     async def with_configs(self, request: ReportRequest) -> PartitionOffsets | None:
         """The new log start of each partition; None if one is unknown. The argument is `TOPIC/NAME=VALUE&…`.
 
@@ -62,6 +67,7 @@ class RetentionPreview:
             raise ConfigRefused(f"a config is not valid: {error}") from None
         return await self._starts(topic, configs)
 
+    @admin_report("released/", AdminAcl.DESCRIBE_TOPIC)
     async def without_groups(self, request: ReportRequest) -> list[tuple[int, Offset, Offset]] | None:
         """For each partition, the offsets that only some groups keep from being deleted; None if one is unknown.
         The argument is the topic, a slash, and the groups as a JSON list."""
@@ -79,6 +85,7 @@ class RetentionPreview:
             return None
         return [(index, first, end) for (index, first), (_index, end) in zip(before, after, strict=True) if first < end]
 
+    @admin_report("idle-groups/", AdminAcl.BY_CONTENT)
     async def idle_groups(self, request: ReportRequest) -> list[str]:
         """The groups that the reader may describe, and that have been idle for the argument's milliseconds."""
         if not request.argument.isdecimal() or len(request.argument) > 18:

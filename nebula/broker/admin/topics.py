@@ -49,13 +49,16 @@ class TopicHandlers:
         self._snapshot = snapshot
         self._readers = readers
 
-    async def rows(self, query: Query, may_see: Callable[[str], bool], pace: Pace) -> TopicsResponse:
-        """The list of topics. `may_see` returns whether the reader may see a topic."""
-        internal, search_text, readers = (
-            query_text(query, "internal"),
-            query_text(query, "q").lower(),
-            await self._readers(),
-        )
+    async def rows(
+        self, query: Query, may_see: Callable[[str], bool], may_see_group: Callable[[str], bool], pace: Pace
+    ) -> TopicsResponse:
+        """The list of topics. It has only the topics, and counts only the groups, that the reader may see."""
+        internal, search_text = query_text(query, "internal"), query_text(query, "q").lower()
+        readers = await self._readers()
+
+        def row_of(name: str) -> TopicRow:
+            return self._row(topics[name], [row for row in readers.get(name, []) if may_see_group(row["group"])])
+
         everything = pace.through(self._snapshot.state.topics.topics.items(), 3)
         topics = {
             name: topic async for name, topic in everything if (internal or not topic.is_internal) and may_see(name)
@@ -63,8 +66,8 @@ class TopicHandlers:
         names = sorted(name for name in topics if search_text in name.lower())
         if query_text(query, "sort", "topic") == "topic":  # in this order, only the page's rows need to be built
             numbers, names = page_of(names, len(topics), query)
-            return {**numbers, "rows": [self._row(topics[name], readers.get(name, [])) for name in names]}
-        all_rows = [self._row(topics[name], readers.get(name, [])) async for name in pace.through(names, 15)]
+            return {**numbers, "rows": [row_of(name) for name in names]}
+        all_rows = [row_of(name) async for name in pace.through(names, 15)]
         numbers, rows = table(all_rows, "topic", query)
         return {**numbers, "total": len(topics), "rows": rows}
 

@@ -4,7 +4,7 @@ Only connected nodes are known. An unreachable node could run any release, so no
 The exception is a cluster below `OLDEST`, which is raised to it without an operator (see `nebula.old_formats`).
 """
 
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from typing import TypedDict
 
 from twisted.internet.defer import Deferred, fail
@@ -13,12 +13,7 @@ from twisted.logger import Logger
 from nebula.broker.control.change_refusals import ClusterChangeRefused, OlderNodes, result_or_raise
 from nebula.broker.control.links import Links
 from nebula.broker.control.view import ClusterView
-from nebula.broker.lifecycle.operations import (
-    AdminOperation,
-    AdminReport,
-    ReportAcl,
-    order_of_subject,
-)
+from nebula.broker.lifecycle.operations import AdminAcl, admin_order, admin_report
 from nebula.cluster.commands import FinalizeLevel
 from nebula.cluster.results import Result
 from nebula.levels import NEWEST, OLDEST, Level, level_of
@@ -89,13 +84,11 @@ class ClusterLevel:
             for name in sorted(self._view.state.nodes)
         }
 
-    def operations(self) -> Iterator[AdminOperation]:
-        yield AdminReport("levels", ReportAcl.NOTHING, lambda _request: self.report())
-        yield order_of_subject("finalize", "Finalize level", self._finalize_text)
-
+    @admin_order("finalize", AdminAcl.ALTER_CLUSTER, "Finalize level")
     async def _finalize_text(self, level: str) -> None:
         await self.finalize(int(level) if level.isdecimal() and len(level) < 10 else 0)
 
+    @admin_report("levels", AdminAcl.DESCRIBE_CLUSTER_CONFIGS)
     def report(self) -> LevelsReport:
         """The report that `nebula upgrade` and `nebula doctor` use."""
         me = self._view.state.nodes.get(self._view.me.node)

@@ -5,7 +5,11 @@ from typing import TypedDict
 
 from nebula.broker.control.change_refusals import result_or_raise
 from nebula.broker.control.view import ClusterView
-from nebula.broker.lifecycle.operations import AdminOperation, AdminReport, ReportAcl, order_of_subject
+from nebula.broker.lifecycle.operations import (
+    AdminAcl,
+    admin_order,
+    admin_report,
+)
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.clock import DatedClock
 from nebula.broker.process.counters import Sample
@@ -31,15 +35,13 @@ class LastBackup(NodeService):
         time_ms = self._view.state.last_backup_ms
         return max(0, self._clock.wall_ms() - time_ms) // 1000 if time_ms else None
 
+    @admin_report("backups", AdminAcl.DESCRIBE_CLUSTER)
     def _report(self) -> BackupsReport:
         state = self._view.state
         grace_ms = state.tier_grace_ms if state.tiered & state.topics.by_id.keys() else None
         return {"is_recorded": True, "age_s": self._age_s(), "tier_grace_ms": grace_ms}
 
-    def operations(self) -> Iterator[AdminOperation]:
-        yield AdminReport("backups", ReportAcl.DESCRIBE_CLUSTER, lambda _request: self._report())
-        yield order_of_subject("backup-done", "Record backup", self._record)
-
+    @admin_order("backup-done", AdminAcl.ALTER_CLUSTER, "Record backup")
     async def _record(self, _restore_point: str) -> None:
         result_or_raise(await self._view.submit(RecordBackup(self._clock.wall_ms())))
 

@@ -1,17 +1,11 @@
 """Maintenance: the operator's orders that drain a node, put it back,
 and recreate a partition whose replicas are all lost."""
 
-from collections.abc import Iterator
-from functools import partial
-
 from nebula.broker.calls.peer_calls import PeerCalls
 from nebula.broker.control.calls import is_replica_blank
 from nebula.broker.control.change_refusals import ClusterChangeRefused, UnknownTopic, result_or_raise
 from nebula.broker.control.view import ClusterView
-from nebula.broker.lifecycle.operations import (
-    AdminOperation,
-    order_of_subject,
-)
+from nebula.broker.lifecycle.operations import AdminAcl, admin_order
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.replicas.replica_manager import Replicas
 from nebula.cluster.commands import RecreatePartition, SetDrained
@@ -38,14 +32,15 @@ class Maintenance(NodeService):
             return False
         return not replica.members.voters and replica.end == START
 
-    def operations(self) -> Iterator[AdminOperation]:
-        yield order_of_subject("drain", "Drain node", partial(self._set_drained, True))
-        yield order_of_subject("undrain", "Undrain node", partial(self._set_drained, False))
-        yield order_of_subject("recreate", "Recreate partition", self._recreate)
+    @admin_order("drain", AdminAcl.ALTER_CLUSTER, "Drain node")
+    async def _drain(self, node: NodeName) -> None:
+        result_or_raise(await self._view.submit(SetDrained(node, True)))
 
-    async def _set_drained(self, is_drained: bool, node: NodeName) -> None:
-        result_or_raise(await self._view.submit(SetDrained(node, is_drained)))
+    @admin_order("undrain", AdminAcl.ALTER_CLUSTER, "Undrain node")
+    async def _undrain(self, node: NodeName) -> None:
+        result_or_raise(await self._view.submit(SetDrained(node, False)))
 
+    @admin_order("recreate", AdminAcl.ALTER_CLUSTER, "Recreate partition")
     async def _recreate(self, partition: str) -> None:
         name, _, number = partition.rpartition("-")
         topic = self._view.topic(name)

@@ -14,13 +14,14 @@ from twisted.web.resource import Resource
 from twisted.web.server import NOT_DONE_YET, Request
 from zope.interface import implementer
 
+from nebula.broker.admin.path_handlers import PathHandlers
 from nebula.broker.admin.responses.changes import ActionResponse
-from nebula.broker.admin.responses.paths import ApiPages
 from nebula.broker.admin.responses.records import SearchLine
 from nebula.broker.admin.source import Query, SendMessage, parse_query
 from nebula.broker.calls.errors import PeerGone
 from nebula.broker.http.downloads import encoded, form_of
 from nebula.broker.http.events import Streams, message
+from nebula.broker.lifecycle.operations import declared_operations
 from nebula.model import NebulaError
 
 CHALLENGE = b'Basic realm="Nebula", charset="UTF-8"'
@@ -302,7 +303,8 @@ class Api(Resource):
 
     def render_GET(self, request: Request) -> int:
         """List the paths below /api."""
-        paths = [f"/api/{name}" for name in (*ApiPages.__annotations__, "records")]
+        pages = [page.name for page in declared_operations(PathHandlers) if not page.name.endswith("/")]
+        paths = [f"/api/{name}" for name in (*pages, "records")]
         send(request, 200, encoded({"paths": paths}))
         return NOT_DONE_YET
 

@@ -19,6 +19,7 @@ from twisted.internet.defer import Deferred, maybeDeferred
 from nebula import wire
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.apis.acls import AclApi, QuotaApi
+from nebula.broker.kafka.apis.administer import AdministerApi
 from nebula.broker.kafka.apis.assigned_groups import AssignedGroupApi
 from nebula.broker.kafka.apis.cluster import ClusterApi, CoordinatorApi, QuorumApi
 from nebula.broker.kafka.apis.configs import ConfigApi
@@ -386,7 +387,11 @@ CALLS: dict[int, Call] = {
         ),
     )
 }  # fmt: skip
-"""The APIs by key."""
+"""Kafka's APIs by key."""
+REPORT = Call("Administer", AdministerApi.administer, READS, FREE, catch_up=TO_READ)
+ORDER = REPORT._replace(changes=Unaudited.BY_OPERATION, catch_up=TO_CHANGE)
+"""The two uses of Nebula's private API. Its handler checks the ACLs."""
+ALL_CALLS = CALLS | {wire.ADMINISTER: REPORT}
 
 
 class Calls:
@@ -405,7 +410,7 @@ class Calls:
         self._cluster, self._replicas = cluster, replicas
         self._authorizer, self._quotas, self._turns = authorizer, quotas, turns
         self._offset_resets = OffsetResets(turns.clock.seconds)
-        self._methods = {number: bound(call.method, owners) for number, call in CALLS.items()}
+        self._methods = {number: bound(call.method, owners) for number, call in ALL_CALLS.items()}
 
     def dispatch(self, request: wire.Request, caller: Caller) -> Any:
         """Return the response body, a Deferred of it, or None to send no response."""
@@ -415,7 +420,7 @@ class Calls:
 
     def _dispatch(self, request: wire.Request, caller: Caller) -> Any:
         self._replicas.step_down_after_pause()
-        call = CALLS[request.api_key]
+        call = CALLS.get(request.api_key) or (ORDER if request.body["is_order"] else REPORT)
         if call.catch_up is CatchUp.NEVER:
             return self._answer(call, request, caller)
         is_change = call.catch_up is CatchUp.TO_CHANGE

@@ -27,6 +27,7 @@ class Unaudited(Enum):
 
     READS = "It changes nothing."
     TRAFFIC = "It changes what applications change all the time: records, positions, memberships or transactions."
+    BY_OPERATION = "The operation that it carries has a line of its own."
 
 
 NAMES = {code: name for name, code in vars(errors).items() if isinstance(code, int)}

@@ -20,8 +20,9 @@ from nebula.broker.coordinators.group_limits import classic_limits, consumer_lim
 from nebula.broker.coordinators.group_topics import GroupTopics
 from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.coordinators.transaction_coordinators import TransactionCoordinators
-from nebula.broker.kafka.api_table import CALLS, Calls
+from nebula.broker.kafka.api_table import ALL_CALLS, Calls
 from nebula.broker.kafka.apis.acls import AclApi, QuotaApi
+from nebula.broker.kafka.apis.administer import AdministerApi
 from nebula.broker.kafka.apis.assigned_groups import AssignedGroupApi, InternalTopics
 from nebula.broker.kafka.apis.cluster import ClusterApi, CoordinatorApi, QuorumApi
 from nebula.broker.kafka.apis.configs import ConfigApi
@@ -56,6 +57,9 @@ from nebula.broker.kafka.shares.sessions import MemberKey, ShareSessions
 from nebula.broker.kafka.shares.share_fetch import ShareApi
 from nebula.broker.kafka.shares.share_offsets import ShareOffsetApi
 from nebula.broker.kafka.shares.steady_member import fetch_if_steady
+from nebula.broker.lifecycle.operations import (
+    operations_of,
+)
 from nebula.broker.process.clock import Clock, DatedClock
 from nebula.broker.process.counters import Sample
 from nebula.broker.process.jobs import JobRunner
@@ -73,7 +77,7 @@ from nebula.broker.security.clients.audit import Audit
 from nebula.broker.security.clients.authentication import Authenticator
 from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.broker.security.clients.plain import Checks
-from nebula.broker.security.clients.stored_credentials import credential_operations
+from nebula.broker.security.clients.stored_credentials import StoredCredentials
 from nebula.broker.security.clients.tokens import TokenKeys
 from nebula.broker.security.trust.node_trust import NodeTrust
 from nebula.broker.settings import NodeSettings
@@ -128,7 +132,7 @@ class ServiceHost:
         self.schemas = SchemaTopic(cluster, replicas, peers.peer_calls, clock)
         self.level = ClusterLevel(cluster, peers, self.schemas.convert_settings, wall_ms)
         self.operations = AdminOperations(cluster, self.authorizer)
-        self.operations.add([*self.level.operations(), *credential_operations(cluster)])
+        self.operations.add(operations_of(self.level, self.authorizer, StoredCredentials(cluster)))
         self.publisher = InProcessPublisher(
             cluster, replicas, self.topics, reactor, self.wall_ms, self.schemas, self.budget
         )
@@ -268,7 +272,8 @@ class ServiceHost:
                 cluster, replicas, partitions, authorizer, topics, self.identity, self.topic_metadata, self.turns
             ),
             TopicApi(cluster, authorizer, quotas, topics, self.settings, self.turns, self.wall_ms),
-            ConfigApi(cluster, authorizer, groups, listeners, self.settings, self.operations, self.wall_ms),
+            administer := AdministerApi(cluster, authorizer, self.operations),
+            ConfigApi(cluster, authorizer, groups, listeners, self.settings, administer, self.wall_ms),
             ClusterApi(
                 cluster,
                 partitions,
@@ -332,4 +337,4 @@ class ServiceHost:
         yield from self._fast_path.samples() if self._fast_path is not None else [("nebula_lane_publishes", (), 0)]
         yield "nebula_publishes_waiting", (), self.budget.waiting
         for api, timing in sorted(self.server.timings.items()):
-            yield "nebula_request_seconds", ("next_jobs" if api == NEXT_JOBS else CALLS[api].name,), timing
+            yield "nebula_request_seconds", ("next_jobs" if api == NEXT_JOBS else ALL_CALLS[api].name,), timing

@@ -3,7 +3,6 @@
 
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from inspect import isawaitable
-from typing import Any
 
 from twisted.internet.defer import Deferred
 
@@ -13,54 +12,50 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.lifecycle.operations import (
     AdminOperation,
-    AdminOrder,
-    AdminReport,
     LaterOutcome,
     OrderRequest,
     OrderResult,
     ReportRequest,
 )
 from nebula.broker.security.clients.authorizer import Authorizer
-from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
+from nebula.cluster.access.acls import Resource
 from nebula.model import NebulaError
 
 
 class AdminOperations:
     def __init__(self, cluster: ClusterView, authorizer: Authorizer) -> None:
         self._cluster, self._authorizer = cluster, authorizer
-        self.reports: dict[str, AdminReport] = {}
-        self.orders: dict[str, AdminOrder[Any]] = {}
+        self._declared: dict[str, dict[str, AdminOperation]] = {"report": {}, "order": {}}
 
     def add(self, operations: Iterable[AdminOperation]) -> None:
         for operation in operations:
-            known: dict[str, Any] = self.reports if isinstance(operation, AdminReport) else self.orders
-            assert operation.name not in known, operation.name
-            known[operation.name] = operation
+            assert operation.name not in self._declared[operation.kind], operation.name
+            self._declared[operation.kind][operation.name] = operation
+
+    def _authorize(self, kind: str, name: str, caller: Caller) -> tuple[AdminOperation, str]:
+        """The operation for a name, and its argument. :raises NebulaError: there is none, or it is denied."""
+        operation, argument = _find(self._declared[kind], name)
+        names = {Resource.TOPIC: argument.partition("/")[0], Resource.GROUP: argument}
+        for acl in operation.required_acls(names.__getitem__):
+            self._authorizer.require(caller, *acl)
+        return operation, argument
 
     async def report(self, path: str, reader: Caller) -> object:
         """:raises NebulaError: there is no such report, the reader may not have it, or it cannot be made."""
-        report, argument = _find(self.reports, path)
-        if isinstance(report.acl.value, tuple):
-            operation, resource = report.acl.value
-            name = CLUSTER_NAME if resource is Resource.CLUSTER else argument.partition("/")[0]
-            self._authorizer.require(reader, operation, resource, name)
-        result = report.build(ReportRequest(argument, reader))
+        report, argument = self._authorize("report", path, reader)
+        result = report.run(ReportRequest(argument, reader))
         return await result if isawaitable(result) else result
 
     async def order(self, name: str, value: str, caller: Caller) -> OrderResult | None:
         """Execute an order, and audit its outcome. :raises NebulaError: it is refused, or has failed."""
-        order, argument = _find(self.orders, name)
-        if order.is_for_group:
-            self._authorizer.require(caller, Operation.ALTER_CONFIGS, Resource.GROUP, argument)
-        else:
-            self._authorizer.require(caller, Operation.ALTER, Resource.CLUSTER, CLUSTER_NAME)
+        order, argument = self._authorize("order", name, caller)
         subjects: Sequence[str] = ()
         try:
             parsed = order.parse(OrderRequest(argument, value, caller))
             subjects = order.subjects(parsed)
             if not self._cluster.finalized(order.since):
                 result_or_raise(OLDER_NODES)
-            later = await order.run(parsed)
+            later: LaterOutcome | OrderResult | None = await order.run(parsed)
         except NebulaError as error:
             self._authorizer.audit.changed(caller, order.audit_name, subjects, str(error) or error.code)
             raise

@@ -7,7 +7,10 @@ from twisted.application.service import Service
 from twisted.internet.defer import Deferred
 
 from nebula.broker.health.problems import HealthProblem
-from nebula.broker.lifecycle.operations import AdminOperation
+from nebula.broker.lifecycle.operations import (
+    AdminOperation,
+    operations_of,
+)
 from nebula.broker.process.counters import Sample
 
 
@@ -53,8 +56,8 @@ class NodeService(Service):
     # What the service adds to the node's interfaces.
 
     def operations(self) -> Iterable[AdminOperation]:
-        """The service's reports and orders."""
-        return ()
+        """The operations that the service's methods declare. An override can add those of its parts."""
+        return operations_of(self)
 
     def problems(self) -> Iterable[HealthProblem]:
         """The service's current health problems, for `nebula doctor`, the console and the alerts."""

@@ -24,12 +24,11 @@ from nebula.broker.coordinators.share_states import ShareStates
 from nebula.broker.health.problem_kinds import ProblemKind
 from nebula.broker.health.problems import HealthProblem, health_problem
 from nebula.broker.lifecycle.operations import (
-    AdminOperation,
-    AdminOrder,
-    AdminReport,
+    AdminAcl,
     LaterOutcome,
-    ReportAcl,
     ReportRequest,
+    admin_order,
+    admin_report,
 )
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.mirrors.calls import (
@@ -113,6 +112,13 @@ class RunningMirror(NamedTuple):
     synchronizer: MirrorSynchronizer
     compared: dict[GroupID, tuple[Offset, tuple[int, str]]]
     """The end and the result of each partition whose records were all compared for its adoption."""
+
+
+mirror_order = partial(
+    admin_order,
+    parse=lambda request: parse_mirror_request(request.value),
+    subjects=lambda order: [order.name, *(f"--accept {each}" for each in order.accepted)],
+)
 
 
 @define(eq=False, repr=False, slots=False, kw_only=True)
@@ -260,27 +266,11 @@ class Mirrors(NodeService):
 
     # ── operators' commands ─────────────────────────────────────────────────────────────────────────────────────────
 
-    def operations(self) -> Iterator[AdminOperation]:
-        yield AdminReport("mirrors", ReportAcl.DESCRIBE_CLUSTER, self._report_status)
-        yield AdminReport("mirror/verify/", ReportAcl.ALTER_CLUSTER, self._report_verification)
-        for name, audit_name, run in (
-            ("mirror-create", "Create mirror", self._create),
-            ("mirror-promote", "Promote mirror", self._promote),
-            ("mirror-fence", "Fence the source of mirror", self._fence),
-            ("mirror-delete", "Delete mirror", self._delete),
-        ):
-            yield AdminOrder(
-                name=name,
-                audit_name=audit_name,
-                parse=lambda request: parse_mirror_request(request.value),
-                subjects=lambda order: [order.name, *(f"--accept {each}" for each in order.accepted)],
-                run=run,
-            )
-
     async def _submit_hold_commands(self, name: str, skips_schema_ids: bool = False) -> None:
         for command in await hold_commands(name, self._cluster, self, skips_schema_ids):
             result_or_raise(await self._cluster.submit(command))
 
+    @mirror_order("mirror-fence", AdminAcl.ALTER_CLUSTER, "Fence the source of mirror")
     async def _fence(self, order: MirrorRequest) -> None:
         client, state = self._require_running(order.name).client, self._cluster.state
         from nebula.broker.mirrors.fencing import set_fence
@@ -288,11 +278,13 @@ class Mirrors(NodeService):
         topics = [topic.name for topic in mirrored_topics(state.topics, order.name)]
         await set_fence(client, state.mirrors.active[order.name], topics, self.cluster_id, not order.withdraw)
 
+    @mirror_order("mirror-delete", AdminAcl.ALTER_CLUSTER, "Delete mirror")
     async def _delete(self, order: MirrorRequest) -> None:
         await self._submit_hold_commands(order.name)
         result_or_raise(await self._cluster.submit(PromoteMirror(order.name, delete=True)))
         self.tick()
 
+    @mirror_order("mirror-promote", AdminAcl.ALTER_CLUSTER, "Promote mirror")
     async def _promote(self, order: MirrorRequest) -> LaterOutcome | None:
         name, accepted = order.name, order.accepted
         if name not in self._cluster.state.mirrors.active:
@@ -346,12 +338,14 @@ class Mirrors(NodeService):
         await self._submit_hold_commands(name, skips_schema_ids=True)
         result_or_raise(await self._cluster.submit(recorded))
 
+    @admin_report("mirror/verify/", AdminAcl.ALTER_CLUSTER)
     async def _report_verification(self, request: ReportRequest) -> VerificationReport:
         """Poll a verification. The argument is a JSON object whose `job` is the same in every poll."""
         order = parse_mirror_request(request.argument)
         params = order.name, order.job, order.accepted, order.records
         return {"verification": await self.ask_leader(CONTROLLER, poll_verification, *params)}
 
+    @mirror_order("mirror-create", AdminAcl.ALTER_CLUSTER, "Create mirror")
     async def _create(self, order: MirrorRequest) -> None:
         name, topics, groups = order.name, order.topics, order.groups
         for option, pattern in (("--topics", topics), ("--groups", groups)):
@@ -538,7 +532,8 @@ class Mirrors(NodeService):
         mirrors = sorted(self._cluster.state.mirrors.definitions.items())
         return [self._merge_status(mirror, reports.get(name, [])) for name, mirror in mirrors]
 
-    async def _report_status(self, _request: ReportRequest) -> MirrorsReport:
+    @admin_report("mirrors", AdminAcl.DESCRIBE_CLUSTER)
+    async def _report_status(self) -> MirrorsReport:
         self.tick()  # a command that waits for the end of a promotion asks for this
         return {"mirrors": await self.status(), "finishes_promotions": True}
 

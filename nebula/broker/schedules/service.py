@@ -13,10 +13,9 @@ from nebula.broker.health.problem_kinds import ProblemKind
 from nebula.broker.health.problems import HealthProblem, health_problem
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.lifecycle.operations import (
-    AdminOperation,
-    AdminReport,
-    ReportAcl,
+    AdminAcl,
     ReportRequest,
+    admin_report,
 )
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.counters import Sample
@@ -163,21 +162,21 @@ class Schedules(NodeService, ClusterListener):
         self._authorizer.require(reader, Operation.READ, Resource.TOPIC, target)
         return await self._ask_leader(target, find_schedule, schedule_id)
 
-    def operations(self) -> Iterator[AdminOperation]:
-        yield AdminReport("scheduled/all", ReportAcl.BY_CONTENT, self._report_all)
-        yield AdminReport("scheduled/next/", ReportAcl.DESCRIBE_TOPIC, self._report_next)
-        yield AdminReport("scheduled/rules/", ReportAcl.DESCRIBE_TOPIC, partial(self._report_next, recurring=True))
-        yield AdminReport("scheduled/deliveries/", ReportAcl.DESCRIBE_TOPIC, self._report_deliveries)
-        yield AdminReport("scheduled/offsets/", ReportAcl.DESCRIBE_TOPIC, self._report_offsets)
-
+    @admin_report("scheduled/all", AdminAcl.BY_CONTENT)
     async def _report_all(self, request: ReportRequest) -> list[ScheduleStatus]:
         await self._cluster.wait_for_seen_topics()
         return await self.statuses(request.reader)
 
-    async def _report_next(self, request: ReportRequest, recurring: bool = False) -> list[ScheduleStatus]:
+    @admin_report("scheduled/next/", AdminAcl.DESCRIBE_TOPIC)
+    async def _report_next(self, request: ReportRequest) -> list[ScheduleStatus]:
         """Report a topic's next schedules. The argument is TOPIC/COUNT."""
-        return [await self.status(*_topic_and_number(request.argument), request.reader, recurring)]
+        return [await self.status(*_topic_and_number(request.argument), request.reader, False)]
 
+    @admin_report("scheduled/rules/", AdminAcl.DESCRIBE_TOPIC)
+    async def _report_rules(self, request: ReportRequest) -> list[ScheduleStatus]:
+        return [await self.status(*_topic_and_number(request.argument), request.reader, True)]
+
+    @admin_report("scheduled/offsets/", AdminAcl.DESCRIBE_TOPIC)
     async def _report_offsets(self, request: ReportRequest) -> list[int | None]:
         """The offset of each ID's pending schedule, from the leader of the schedule topic.
         The argument is TOPIC/ID,ID,..., with the IDs in hexadecimal."""
@@ -191,6 +190,7 @@ class Schedules(NodeService, ClusterListener):
         await scheduler.current_status(0)  # it waits for the index
         return [scheduler.index.pending_offset(each) for each in ids]
 
+    @admin_report("scheduled/deliveries/", AdminAcl.DESCRIBE_TOPIC)
     async def _report_deliveries(self, request: ReportRequest) -> RecentDeliveries:
         """Report a topic's recent deliveries. The argument is TOPIC/SERIAL."""
         target, after = _topic_and_number(request.argument)

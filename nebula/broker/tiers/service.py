@@ -3,8 +3,8 @@ and does the work for all of them."""
 
 import json
 import random
-from collections.abc import Awaitable, Callable, Iterable, Iterator
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from itertools import islice
 from typing import Any, TypedDict
@@ -18,10 +18,10 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.health.problem_kinds import ProblemKind
 from nebula.broker.health.problems import HealthProblem, health_problem
 from nebula.broker.lifecycle.operations import (
-    AdminOperation,
-    AdminReport,
-    ReportAcl,
-    order_of_subject,
+    AdminAcl,
+    ReportRequest,
+    admin_order,
+    admin_report,
 )
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.clock import DatedClock
@@ -363,6 +363,7 @@ class Tiers(NodeService, ReplicaListener):
         led = (each for each in self._led.values() if each.replica.tp and each.replica.tp.topic == topic)
         return [{**partition.status(), "holes": partition.holes()} for partition in led]
 
+    @admin_report("tier/check", AdminAcl.ALTER_CLUSTER)
     async def check_report(self) -> TierCheckReport:
         """The result of `check`. `missing` has the partitions that may lack objects,
         `tiered` counts those of all nodes, and `unread` the objects whose footers are left for the next check."""
@@ -381,6 +382,7 @@ class Tiers(NodeService, ReplicaListener):
         topics = (state.topics.by_id[each] for each in (state.tiered - state.tier_purges) & state.topics.by_id.keys())
         return sum(len(topic.partitions) for topic in topics)
 
+    @admin_report("tier/kept", AdminAcl.ALTER_CLUSTER)
     async def _kept_report(self) -> KeptRecordsReport:
         """The deleted records that this node knows to be in the bucket. Over all nodes, `listed` adds up to `tiered`
         if none is overlooked; both count the controller too."""
@@ -393,47 +395,45 @@ class Tiers(NodeService, ReplicaListener):
             raise TierRefused(f"{error}.") from error
         return {"rows": rows, "listed": len(listed) + knows_deleted, "tiered": self._count_partitions() + 1}
 
+    @admin_order("tier-purge", AdminAcl.ALTER_CLUSTER, "End grace period")
     async def _purge(self, topic_id: str) -> None:
-        self._cleaner.end_grace(topic_id)
-        for partition in self._led.values():
-            partition.end_grace(topic_id)
+        with self._using_store():
+            self._cleaner.end_grace(topic_id)
+            for partition in self._led.values():
+                partition.end_grace(topic_id)
 
-    def operations(self) -> Iterator[AdminOperation]:
-        yield AdminReport("tier/check", ReportAcl.ALTER_CLUSTER, lambda _request: self.check_report())
-        yield AdminReport(
-            "tier/topics/",
-            ReportAcl.DESCRIBE_TOPIC,
-            lambda request: TopicTierReport(partitions=self.topic_report(request.argument)),
-        )
-        yield order_of_subject("tier-adopt", "Adopt tier store", partial(self._with_store, self._adopt))
-        yield AdminReport("tier/kept", ReportAcl.ALTER_CLUSTER, lambda _request: self._kept_report())
-        yield order_of_subject("tier-purge", "End grace period", partial(self._with_store, self._purge))
-        yield order_of_subject("tier-skip", "Skip lost records", partial(self._with_store, self._skip))
+    @admin_report("tier/topics/", AdminAcl.DESCRIBE_TOPIC)
+    def _report_topic(self, request: ReportRequest) -> TopicTierReport:
+        return {"partitions": self.topic_report(request.argument)}
 
-    async def _with_store(self, run: Callable[[str], Awaitable[None]], value: str) -> None:
+    @contextmanager
+    def _using_store(self) -> Iterator[TierContext]:
         if self._context is None:
             raise TierRefused(f"{self._view.me.node} has no tiered storage. Start it with --tier s3://BUCKET/PREFIX.")
         try:
-            await run(value)
+            yield self._context
         except StoreError as error:
             raise TierRefused(f"{error}.") from error
 
+    @admin_order("tier-adopt", AdminAcl.ALTER_CLUSTER, "Adopt tier store")
     async def _adopt(self, _url: str) -> None:
-        assert self._context is not None
-        await self._context.id_object.record(is_ordered=True)
+        with self._using_store() as context:
+            await context.id_object.record(is_ordered=True)
 
+    @admin_order("tier-skip", AdminAcl.ALTER_CLUSTER, "Skip lost records")
     async def _skip(self, value: str) -> None:
         """`value` is a JSON list of topic, partition and offset."""
-        try:
-            topic, number, offset = json.loads(value)
-            replica, offset = self._replicas.by_name.get(TopicPartition(str(topic), int(number))), int(offset)
-        except ValueError, TypeError, OverflowError:
-            raise TierRefused(
-                "The value of this operation must be a JSON list of topic, partition and offset."
-            ) from None
-        if replica is None or replica.group not in self._led:
-            raise TierRefused(f"{self._view.me.node} leads no tiered partition {topic}-{number}. Try again.")
-        await self._led[replica.group].skip(offset)
+        with self._using_store():
+            try:
+                topic, number, offset = json.loads(value)
+                replica, offset = self._replicas.by_name.get(TopicPartition(str(topic), int(number))), int(offset)
+            except ValueError, TypeError, OverflowError:
+                raise TierRefused(
+                    "The value of this operation must be a JSON list of topic, partition and offset."
+                ) from None
+            if replica is None or replica.group not in self._led:
+                raise TierRefused(f"{self._view.me.node} leads no tiered partition {topic}-{number}. Try again.")
+            await self._led[replica.group].skip(offset)
 
     async def check(self) -> list[str]:
         """Write, list, read and delete an object, read the ID object, test this node's partitions,

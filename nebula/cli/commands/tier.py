@@ -195,7 +195,11 @@ def tier_columns(client: NebulaClient, topic: str, leaders: Iterable[int]) -> di
     reports: dict[int, TopicTierReport] = {}
     with TERMINAL.leaving_out("the offsets in the bucket"):
         reports = reports_by_node(
-            client, report_paths.TIER_TOPIC + topic, sorted(set(leaders) - {-1}), "the tiered partitions", TERMINAL
+            client,
+            report_paths.TIER_TOPICS_PREFIX + topic,
+            sorted(set(leaders) - {-1}),
+            "the tiered partitions",
+            TERMINAL,
         )
     return {
         row["partition"]: {

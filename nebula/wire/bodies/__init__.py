@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from nebula.wire.bodies.groups import *  # noqa: F403
     from nebula.wire.bodies.login import *  # noqa: F403
     from nebula.wire.bodies.placement import *  # noqa: F403
+    from nebula.wire.bodies.private import *  # noqa: F403
     from nebula.wire.bodies.records import *  # noqa: F403
     from nebula.wire.bodies.security import *  # noqa: F403
     from nebula.wire.bodies.share_groups import *  # noqa: F403

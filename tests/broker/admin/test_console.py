@@ -13,6 +13,7 @@ from twisted.internet.defer import Deferred, succeed
 from twisted.python.failure import Failure
 from twisted.trial.unittest import SynchronousTestCase
 
+from generators.admin_operations import operations_by_name
 from nebula import wire
 from nebula.broker.admin import partition_search, search
 from nebula.broker.admin.chaos import Chaos
@@ -22,8 +23,7 @@ from nebula.broker.admin.event_archive import EventArchive, led_by
 from nebula.broker.admin.groups import GroupDetails, GroupHandlers
 from nebula.broker.admin.partition_search import PartitionSearcher
 from nebula.broker.admin.relay import KafkaRelay
-from nebula.broker.admin.responses.changes import ACTIONS, ActionResponse
-from nebula.broker.admin.responses.paths import ApiPages
+from nebula.broker.admin.responses.changes import ActionResponse
 from nebula.broker.admin.responses.records import SearchLine
 from nebula.broker.admin.retention_preview import RetentionPreview
 from nebula.broker.admin.tables import BadRequest
@@ -693,7 +693,7 @@ class ActionTests(ConsoleCase):
 
     def test_the_manual(self) -> None:
         """If this fails, an action that the manual lists is not there, or answers otherwise."""
-        for name in ACTIONS:
+        for name in operations_by_name("action"):
             self.assertNotIn("There is no action", str(self.refused(name)))
         answer = self.act("topic-configure", topic="orders", configs={"retention.ms": "3d"}, preview=True)
         self.assertEqual(misfits(ActionResponse, json.loads(json.dumps(answer)), "action"), [])
@@ -836,6 +836,7 @@ class RightsTests(ConsoleCase):
         self.enter("alice", "secret")
         topic = self.get("topics", "orders")
         self.assertEqual((topic["groups"], topic["groups_incomplete"]), ([], "You may not describe every group."))
+        self.assertEqual([(row["groups"], row["lag"]) for row in self.get("topics")["rows"]], [(None, None)])
         self.assertEqual(self.refused("topic-delete", topic="salarie").remedy, "")
         self.assertEqual(self.failureResultOf(self.fired("topics", "salarie"), BadRequest).value.remedy, "")
         for name in ("salaries", "nothing"):
@@ -857,7 +858,8 @@ class RightsTests(ConsoleCase):
             streamed = list[Any]()
             stop = self.console.follow({}, "", self.me)(lambda _name, _place, data: streamed.append(data))
             self.node.step_on(1), stop()
-            paths = ApiPages.__annotations__.keys() - {"stop", "may", "timeline", "mirrored", "rights", "users"}
+            paths = {name for name in operations_by_name("page") if not name.endswith("/")}
+            paths -= {"stop", "may", "timeline", "mirrored", "rights", "users"}
             responses = {path: self.get(path) for path in paths} | {"stream": streamed}
             return {path for path, response in responses.items() if name in json.dumps(response)}
 

@@ -12,7 +12,7 @@ from unittest import mock
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.admin.responses.changes import ACTIONS
+from generators.admin_operations import operations_by_name
 from nebula.client import Acl, AclFilter, GiveUp
 from nebula.errors import ClientError
 from nebula.testing.processes import eventually
@@ -158,7 +158,7 @@ class EqualityTests(SynchronousTestCase):
     def test_each_action(self):
         """If this failed, the console would do something else than its command, or refuse for another reason."""
         others = {"node-yield", "chaos"}  # they have no command
-        self.assertEqual({action for action, *_ in TABLE} | others, ACTIONS.keys())
+        self.assertEqual({action for action, *_ in TABLE} | others, operations_by_name("action").keys())
         refusals = []
         for action, body, line in TABLE:
             denied = self.in_console("bob", action, body)

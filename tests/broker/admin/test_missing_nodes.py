@@ -72,10 +72,12 @@ class PartitionTests(ReportedCase):
 
     def test_topics(self):
         """If this failed, a topic would look healthy or smaller while one of its partitions has no leader."""
-        handlers = TopicHandlers(self.snapshot, lambda: succeed({"a": [{"lag": 3}, {"lag": None}, {"lag": 7}]}))
+        handlers = TopicHandlers(
+            self.snapshot, lambda: succeed({"a": [{"group": "g", "lag": lag} for lag in (3, None, 7)]})
+        )
 
         def rows(**parameters):
-            return self.successResultOf(handlers.rows(query(**parameters), bool, pace()))["rows"]
+            return self.successResultOf(handlers.rows(query(**parameters), bool, bool, pace()))["rows"]
 
         names = "state", "records", "bytes", "last_record", "lag"
         self.assertEqual(columns(rows(), *names), [("ok", 16, 200, 5.0, 7), ("ok", 8, 100, 5.0, None)])

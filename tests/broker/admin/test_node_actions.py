@@ -27,7 +27,7 @@ class NodeActionTests(ReportedCase):
         core = SimpleNamespace(cluster=None, admin=SimpleNamespace(order=record("order")))
         calls = SimpleNamespace(run=lambda _user, call: call(core, 0.0))
         self.actions = node_actions.NodeRemoval(
-            self.snapshot, calls, lambda name: succeed(self.transferred.append(name)), lambda *_permission: None
+            self.snapshot, calls, lambda name: succeed(self.transferred.append(name))
         )
 
     def test_a_drain_moves_every_replica(self):

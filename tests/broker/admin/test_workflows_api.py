@@ -13,8 +13,6 @@ from typing import Any
 
 from twisted.trial.unittest import SynchronousTestCase
 
-from nebula.broker.admin import actions
-from nebula.broker.admin.responses.changes import ACTIONS
 from nebula.broker.health.monitoring.group_reports import GroupReports
 from nebula.cli.main import root
 from nebula.cli.running import run
@@ -184,7 +182,6 @@ class OneNodeTests(SynchronousTestCase):
         refused = self.broker.act("topic-delete", topic="jobs", preveiw=True)
         self.assertEqual(refused["error"]["todo"], "Did you mean 'preview'?")
         self.assertIn("error", self.broker.act("group-reset", group="g", topic="jobs", to="latest", partitions=[0]))
-        self.assertEqual(actions.PARAMETERS.keys(), ACTIONS.keys())
         self.assertTrue(self.broker.act("topic-delete", topic="jobs", comment="unused")["done"])
 
     def test_a_reset_counts_from_the_current_offsets_of_a_queue(self) -> None:

@@ -11,7 +11,7 @@ from nebula.broker.control.change_refusals import ClusterChangeRefused, OlderNod
 from nebula.broker.control.cluster_level import ClusterLevel
 from nebula.broker.control.last_backup import LastBackup
 from nebula.broker.control.maintenance import TERM_MARGIN, Maintenance
-from nebula.broker.lifecycle.operations import ReportAcl
+from nebula.broker.lifecycle.operations import AdminAcl, operations_of
 from nebula.broker.replicas.environment import CONTROLLER
 from nebula.cluster.commands import FinalizeLevel, Reassign, RecreatePartition
 from nebula.levels import NEWEST, OLDEST
@@ -25,7 +25,7 @@ TIER = "quick"
 
 
 def operation(service, name):
-    return next(operation for operation in service.operations() if operation.name == name)
+    return next(operation for operation in operations_of(service) if operation.name == name)
 
 
 def order(node, service, name, subject):
@@ -118,12 +118,12 @@ class MaintenanceTests(SynchronousTestCase):
         now = [50_000]
         backup = LastBackup(self.view, SimpleNamespace(wall_ms=lambda: now[0]))
         report = operation(backup, "backups")
-        self.assertEqual(report.acl, ReportAcl.DESCRIBE_CLUSTER)
-        self.assertEqual(report.build(None), {"is_recorded": True, "age_s": None, "tier_grace_ms": None})
+        self.assertEqual(report.acls, (AdminAcl.DESCRIBE_CLUSTER,))
+        self.assertEqual(report.run(None), {"is_recorded": True, "age_s": None, "tier_grace_ms": None})
         self.assertEqual(list(backup.samples()), [])
         self.successResultOf(order(self.node, backup, "backup-done", "point"))
         for now[0], age in ((57_999, 7), (10_000, 0)):
-            self.assertEqual(report.build(None)["age_s"], age)
+            self.assertEqual(report.run(None)["age_s"], age)
             self.assertEqual(list(backup.samples()), [("nebula_backup_age_seconds", (), age)])
 
     def test_both_ends_of_a_move_must_be_blank(self):

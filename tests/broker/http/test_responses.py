@@ -14,7 +14,7 @@ TIER = "quick"
 ROW = {
     "group": "g", "state": "Stable", "generation": 1, "topics": ["t"], "coordinator": "n1", "lag": None, "seconds": 1,
     "trouble": None, "protocol": "classic", "trend": "rising", "caught_up_in_s": None, "partitions": 3, "members": 2,
-    "held_up": False, "dead_letters": 0, "paused": False,
+    "held_up": False, "topics_incomplete": None, "dead_letters": 0, "paused": False,
 }  # fmt: skip
 
 

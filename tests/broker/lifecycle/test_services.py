@@ -54,7 +54,7 @@ class ServiceTests(SynchronousTestCase):
             [
                 ("Undrain node", ["n1"], ""),
                 ("Recreate partition", ["missing-0"], "There is no partition missing-0."),
-                ("Secret rotate", [], "this cluster is not secured, and has no secret"),
+                ("Secret rotate", ["2"], "this cluster is not secured, and has no secret"),
             ],
         )
 

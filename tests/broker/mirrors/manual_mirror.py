@@ -345,7 +345,7 @@ class ManualMirrorCase(SynchronousTestCase):
     def verify(self, *accept, records=True):
         request = ReportRequest(json.dumps({"name": "old", "job": 1, "accept": accept, "records": records}), None)
         for _ in range(30):
-            if verification := self.result(self.operations["mirror/verify/"].build(request))["verification"]:
+            if verification := self.result(self.operations["mirror/verify/"].run(request))["verification"]:
                 return verification
         self.fail("the verification does not end")
 

@@ -5,7 +5,7 @@ from unittest import mock
 from twisted.internet.defer import Deferred, ensureDeferred, succeed
 
 from nebula.broker.control.controller import OLDER_NODES
-from nebula.broker.lifecycle.operations import ReportAcl
+from nebula.broker.lifecycle.operations import AdminAcl
 from nebula.broker.mirrors.fencing import unfenced_topics
 from nebula.broker.mirrors.sources import MirrorSource, SourceClient
 from nebula.broker.mirrors.types import MirrorRefused
@@ -68,8 +68,8 @@ class CreationTests(ManualMirrorCase):
 
     def test_permissions_of_reports(self):
         """If this failed, any user could read the status, or make the node read all records of the source."""
-        self.assertEqual(self.operations["mirrors"].acl, ReportAcl.DESCRIBE_CLUSTER)
-        self.assertEqual(self.operations["mirror/verify/"].acl, ReportAcl.ALTER_CLUSTER)
+        self.assertEqual(self.operations["mirrors"].acls, (AdminAcl.DESCRIBE_CLUSTER,))
+        self.assertEqual(self.operations["mirror/verify/"].acls, (AdminAcl.ALTER_CLUSTER,))
 
     def test_a_stopping_node_closes_its_clients(self):
         """If this failed, a mirror would keep appending while its node hands over."""

@@ -9,7 +9,7 @@ from twisted.logger import capturedLogs, formatEvent
 from twisted.trial.unittest import SynchronousTestCase
 
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.lifecycle.operations import ReportAcl, ReportRequest
+from nebula.broker.lifecycle.operations import AdminAcl, ReportRequest
 from nebula.broker.schedules import scheduler
 from nebula.broker.schedules.calls import append_scheduled
 from nebula.broker.schedules.index import ScheduleIndex
@@ -325,8 +325,8 @@ class HindranceTests(ScheduleCase):
 
     def test_permissions_of_reports(self):
         """If this failed, a user could learn about the deliveries of any topic."""
-        acls = {operation.name: operation.acl for operation in self.service.operations()}
-        self.assertEqual({acls["scheduled/next/"], acls["scheduled/deliveries/"]}, {ReportAcl.DESCRIBE_TOPIC})
+        acls = {operation.name: operation.acls for operation in self.service.operations()}
+        self.assertEqual({acls["scheduled/next/"], acls["scheduled/deliveries/"]}, {(AdminAcl.DESCRIBE_TOPIC,)})
 
     def test_a_transactional_id_that_is_stuck(self):
         """If this failed, one transaction that cannot end would stop all deliveries."""
@@ -418,10 +418,10 @@ class HindranceTests(ScheduleCase):
             self.add(schedule(name))
             self.wait(1)
         report = next(operation for operation in self.service.operations() if operation.name == "scheduled/deliveries/")
-        result = self.node.result(report.build, ReportRequest("t/1", None))
+        result = self.node.result(report.run, ReportRequest("t/1", None))
         self.assertEqual((result["serial"], [row["records"] for row in result["rows"]]), (2, [[[0, 2, 3]]]))
         for argument in ("t", "t/-1", "unknown/0"):
-            self.assertRaises(NebulaError, self.node.result, report.build, ReportRequest(argument, None))
+            self.assertRaises(NebulaError, self.node.result, report.run, ReportRequest(argument, None))
 
     def test_an_unfinished_promotion(self):
         """If this failed, a promoted mirror would deliver schedules again that its source had delivered."""

@@ -117,7 +117,7 @@ class TierCase(SynchronousTestCase):
         return next(operation for operation in self.tiers.operations() if operation.name == name)
 
     def report(self, name, argument=""):
-        return self.node.result(self.operation(name).build, ReportRequest(argument, None))
+        return self.node.result(self.operation(name).run, ReportRequest(argument, None))
 
     def order(self, name, value=""):
         return self.node.result(self.operation(name).run, value)

@@ -3,7 +3,7 @@
 from twisted.internet.defer import Deferred
 from twisted.logger import capturedLogs, formatEvent
 
-from nebula.broker.lifecycle.operations import ReportAcl
+from nebula.broker.lifecycle.operations import AdminAcl
 from nebula.broker.tiers import service
 from nebula.broker.tiers.id_object import TierRefused
 from nebula.broker.tiers.partition import LIST_AGAIN_S
@@ -194,8 +194,8 @@ class CheckTests(ColdCase):
 
     def test_permissions_of_reports(self):
         """If this failed, any user could write to the bucket, or learn about other topics."""
-        acls = [self.operation(name).acl for name in ("tier/check", "tier/kept", "tier/topics/")]
-        self.assertEqual(acls, [ReportAcl.ALTER_CLUSTER, ReportAcl.ALTER_CLUSTER, ReportAcl.DESCRIBE_TOPIC])
+        acls = [acl for name in ("tier/check", "tier/kept", "tier/topics/") for acl in self.operation(name).acls]
+        self.assertEqual(acls, [AdminAcl.ALTER_CLUSTER, AdminAcl.ALTER_CLUSTER, AdminAcl.DESCRIBE_TOPIC])
         self.assertEqual(
             (self.report("tier/topics/", "u"), self.tiers.status("u")["partitions"]), ({"partitions": []}, [])
         )

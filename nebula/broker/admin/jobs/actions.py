@@ -1,9 +1,9 @@
 """Runs and discards a queue's waiting jobs, retries and skips a consumer group's jobs, and resends dead letters."""
 
 import shlex
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Callable, Iterable
 from functools import partial
-from typing import Literal, NamedTuple
+from typing import Any, Literal, NamedTuple
 
 from attrs import define
 
@@ -21,6 +21,10 @@ from nebula.broker.control.view import ClusterView
 from nebula.broker.health.failures.service import FailureCounts
 from nebula.broker.health.monitoring.report_types import DetailedGroupReport
 from nebula.broker.kafka.connection import Caller
+from nebula.broker.lifecycle.operations import (
+    AdminAcl,
+    admin_action,
+)
 from nebula.broker.schedules.steering import ask_for_step
 from nebula.broker.schedules.types import RetryAction, SteeringStep
 from nebula.broker.security.clients.audit import Audit
@@ -40,6 +44,7 @@ from nebula.records.worker_orders import JobOrder, WorkerResult
 
 JobVerb = Literal["retry", "discard", "resend"]
 AUDIT_NAMES: dict[JobVerb, str] = {"retry": "RetryJobs", "discard": "DiscardJobs", "resend": "ResendJobs"}
+SELECTION: dict[str, Any] = {"group": "", "jobs": "a list of IDs", "all": "`true` for all jobs", "error": "", "key": ""}
 ACTION_S = 15.0
 """Seconds after which an action of the console begins no further step."""
 
@@ -117,6 +122,7 @@ class JobActions:
     _records: RecordActions
     _failures: FailureCounts
     _check: Callable[[Caller, Operation, Resource, str], None]
+    _sees: Callable[[Caller, Resource, str], bool]
     _audit: Audit
 
     async def step(self, request: JobRequest, last: SteeringStep | None, execute: bool) -> SteeringStep:
@@ -174,6 +180,16 @@ class JobActions:
         self._check(request.caller, Operation.DESCRIBE, Resource.GROUP, request.group)
         self._check(request.caller, Operation.ALTER_CONFIGS, Resource.GROUP, request.group)
 
+    def _check_group_topic(self, caller: Caller, topic: str) -> None:
+        """Require READ on a topic of the group. The refusal names the topic only if the user may know of it."""
+        try:
+            self._check(caller, Operation.READ, Resource.TOPIC, topic)
+        except BadRequest as refused:
+            if self._sees(caller, Resource.TOPIC, topic):
+                raise
+            problem = "This needs `read` on all topics of the group, and the user may not describe one of them."
+            raise BadRequest(problem, "Ask an administrator.", 403, refused.action_code) from None
+
     async def _group(self, name: str) -> DetailedGroupReport:
         await require_coordinator(self._failures, name)
         if (group := await self._calls.group(name, current=True)) is None:
@@ -190,7 +206,7 @@ class JobActions:
             tp = row["topic"], row["partition"]
             is_named = request.jobs.error is None and (ranges is None or any(tp == each[:2] for each in ranges))
             if is_named or row["topic"] == retry_topic(request.group):
-                self._check(request.caller, Operation.READ, Resource.TOPIC, row["topic"])
+                self._check_group_topic(request.caller, row["topic"])
                 found += [tp] * (row["lag"] != 0)
         return found
 
@@ -257,7 +273,7 @@ class JobActions:
             tp = row["topic"], row["partition"]
             named = {each.offset for each in jobs.ids or () if each[:2] == tp}
             if named or (jobs.ids is None and row["lag"] != 0):
-                self._check(caller, Operation.READ, Resource.TOPIC, tp[0])
+                self._check_group_topic(caller, tp[0])
                 commit = WorkerCommit.decode(committed := await self._calls.committed(name, *tp, caller))
                 others = named.difference(each.offset for each in commit.retries)
                 if any(
@@ -310,8 +326,20 @@ class JobActions:
 
     # The actions of the console.
 
-    def by_name(self) -> dict[str, Callable[[ActionBody, Caller, bool], Awaitable[ActionOutcome]]]:
-        return {f"job-{verb}": partial(self._act, verb) for verb in AUDIT_NAMES}
+    @admin_action("job-retry", AdminAcl.DESCRIBE_GROUP, AdminAcl.ALTER_GROUP_CONFIGS, **SELECTION)
+    async def _retry_jobs(self, body: ActionBody, caller: Caller, execute: bool) -> ActionOutcome:
+        """Run waiting retries now."""
+        return await self._act("retry", body, caller, execute)
+
+    @admin_action("job-discard", AdminAcl.DESCRIBE_GROUP, AdminAcl.ALTER_GROUP_CONFIGS, **SELECTION, state="")
+    async def _discard_jobs(self, body: ActionBody, caller: Caller, execute: bool) -> ActionOutcome:
+        """Delete waiting jobs, or skip the `jobs` of a consumer group."""
+        return await self._act("discard", body, caller, execute)
+
+    @admin_action("job-resend", AdminAcl.BY_HANDLER, **SELECTION, all_groups="")
+    async def _resend_jobs(self, body: ActionBody, caller: Caller, execute: bool) -> ActionOutcome:
+        """Resend about 10,000 dead letters of each topic."""
+        return await self._act("resend", body, caller, execute)
 
     async def _act(self, verb: JobVerb, body: ActionBody, caller: Caller, execute: bool) -> ActionOutcome:
         request = JobRequest.parse(verb, body, caller)
@@ -322,7 +350,6 @@ class JobActions:
     async def _steer(self, request: JobRequest, body: ActionBody, execute: bool) -> ActionOutcome:
         """With a plan, leave out the jobs that its preview has not found."""
         verb, group, jobs, caller, state, _wants_ids = request
-        self._check_request(request)
         planned = planned_offsets(body)
         done = await self._clients.run(
             caller,

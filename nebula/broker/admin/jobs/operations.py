@@ -1,4 +1,4 @@
-"""The reports and orders with which clients list and steer jobs. They travel as configs of the group.
+"""The reports and orders with which clients list and steer jobs. Their subject is the group.
 
     jobs/list/GROUP?...                 a report: the same as /api/jobs/GROUP
     jobs/preview/VERB/BODY              a report: a step of a dry run. With `identify`, the jobs' IDs may follow it
@@ -14,113 +14,40 @@ VERB is `retry` or `discard`. BODY is a JSON object with the parameters of the c
 """
 
 import json
-from collections.abc import Awaitable, Callable, Iterator
-from functools import partial
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 from itertools import pairwise
-from typing import Any
+from typing import Any, cast
 
 from nebula.broker.admin.jobs.actions import AUDIT_NAMES, DiscardCursor, JobActions, JobRequest, JobVerb
 from nebula.broker.admin.tables import BadRequest
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.broker.lifecycle.operations import (
+    AdminAcl,
     AdminOperation,
-    AdminOrder,
-    AdminReport,
     OrderRequest,
     OrderResult,
-    ReportAcl,
     ReportRequest,
+    admin_order,
+    admin_report,
 )
 from nebula.broker.schedules.types import SteeringStep
 from nebula.client.core.administration.job_plans import MAX_NAMED_JOBS
 from nebula.records.worker_orders import ORDERS_PATH, WorkerResult
 from nebula.wire import errors
 
-ParsedStep = tuple[JobRequest, SteeringStep | None]
-ParsedCursor = tuple[JobRequest, DiscardCursor]
-VERBS: tuple[JobVerb, ...] = "retry", "discard"
 CODES = {403: errors.GROUP_AUTHORIZATION_FAILED, 404: errors.GROUP_ID_NOT_FOUND, 503: errors.COORDINATOR_NOT_AVAILABLE}
 """Kafka's error codes by HTTP status."""
 
 
-def job_operations(report: Callable[[str, Caller], Awaitable[object]], actions: JobActions) -> Iterator[AdminOperation]:
-    """:param report: returns the response for a path below /api."""
+def _steering_order(name: str, verb: JobVerb, read_step: Callable[[Any], object]) -> AdminOperation:
+    def parse(order: OrderRequest) -> tuple[JobRequest, object]:
+        request, step = _parse(verb, read_step, order.value, order.caller)
+        return request._replace(group=order.argument), step
 
-    def page(request: ReportRequest) -> Awaitable[object]:
-        return _with_error_codes(report(f"jobs/{request.argument}", request.reader))
-
-    async def read_step(verb: JobVerb, is_start: bool, report_request: ReportRequest) -> object:
-        request, last = _parse(verb, _read_step, *report_request)
-        step = await _with_error_codes(actions.step(request, None if is_start else last, execute=is_start))
-        is_wanted = request.wants_ids and step.retries <= MAX_NAMED_JOBS
-        ids = await _with_error_codes(actions.identify(request)) if is_wanted else None
-        return step if ids is None else [*step, ids]
-
-    def parse(verb: JobVerb, order: OrderRequest) -> ParsedStep:
-        request, last = _parse(verb, _read_step, order.value, order.caller)
-        return request._replace(group=order.argument), last
-
-    async def run(parsed: ParsedStep) -> OrderResult:
-        return OrderResult(await _with_error_codes(actions.step(*parsed, execute=True)))
-
-    def orders(request: ReportRequest) -> Awaitable[object]:
-        try:
-            group, partitions, rows = json.loads(request.argument)
-            read = [(str(topic), int(index)) for topic, index in partitions]
-            results = [(int(number), WorkerResult(int(jobs), _read_ranges(pairs))) for number, (jobs, pairs) in rows]
-        except ValueError, TypeError, OverflowError, RecursionError:
-            raise CallRefused(errors.INVALID_REQUEST, "The request for a worker's orders is malformed.") from None
-        return _with_error_codes(actions.exchange_orders(request.reader, str(group), read, results))
-
-    yield AdminReport(ORDERS_PATH, ReportAcl.BY_CONTENT, orders)
-    yield AdminReport("jobs/list/", ReportAcl.BY_CONTENT, page)
-    yield from _partition_operations(actions)
-    for verb in VERBS:
-        yield AdminReport(f"jobs/preview/{verb}/", ReportAcl.BY_CONTENT, partial(read_step, verb, False))
-        yield AdminReport(f"jobs/start/{verb}/", ReportAcl.BY_CONTENT, partial(read_step, verb, True))
-        yield AdminOrder(
-            name=f"jobs/{verb}/",
-            audit_name=AUDIT_NAMES[verb],
-            parse=partial(parse, verb),
-            subjects=lambda parsed: parsed[0].subjects(),
-            run=run,
-            is_for_group=True,
-        )
-
-
-def _partition_operations(actions: JobActions) -> Iterator[AdminOperation]:
-    """The operations that discard the jobs which wait in a queue's partitions."""
-
-    def partitions(request: ReportRequest) -> Awaitable[object]:
-        return _with_error_codes(actions.partitions(_parse("discard", _read_step, *request)[0]))
-
-    async def check_plan(request: ReportRequest) -> object:
-        await _with_error_codes(actions.check_plan(*_parse("discard", _read_topics, *request)))
-        return {}
-
-    def find(request: ReportRequest) -> Awaitable[object]:
-        return _with_error_codes(actions.discard_step(*_parse("discard", _read_cursor, *request), execute=False))
-
-    def parse(order: OrderRequest) -> ParsedCursor:
-        request, cursor = _parse("discard", _read_cursor, order.value, order.caller)
-        return request._replace(group=order.argument), cursor
-
-    async def run(parsed: ParsedCursor) -> OrderResult:
-        step = await _with_error_codes(actions.discard_step(*parsed, execute=True))
-        return OrderResult(step._replace(ranges=[]))
-
-    yield AdminReport("jobs/partitions/", ReportAcl.BY_CONTENT, partitions)
-    yield AdminReport("jobs/plan/", ReportAcl.BY_CONTENT, check_plan)
-    yield AdminReport("jobs/find/", ReportAcl.BY_CONTENT, find)
-    yield AdminOrder(
-        name="jobs/archive/",
-        audit_name=AUDIT_NAMES["discard"],
-        parse=parse,
-        subjects=lambda parsed: parsed[0].subjects(),
-        run=run,
-        is_for_group=True,
-    )
+    acl = AdminAcl.ALTER_GROUP_CONFIGS
+    return admin_order(name, acl, AUDIT_NAMES[verb], parse=parse, subjects=lambda parsed: parsed[0].subjects())
 
 
 def _read_step(step: Any) -> SteeringStep | None:
@@ -165,3 +92,66 @@ async def _with_error_codes[T](result: Awaitable[T]) -> T:
         return await result
     except BadRequest as refused:
         raise _refusal(refused) from refused
+
+
+@dataclass
+class JobOperations:
+    """The operations on jobs, each of which is one step of the client's procedure."""
+
+    get_page: Callable[[str, Caller], Awaitable[object]]
+    actions: JobActions
+
+    @admin_report("jobs/list/", AdminAcl.BY_HANDLER)
+    async def _list(self, request: ReportRequest) -> object:
+        return await _with_error_codes(self.get_page(f"jobs/{request.argument}", request.reader))
+
+    @admin_report("jobs/preview/", AdminAcl.BY_HANDLER)
+    async def _preview(self, report: ReportRequest, is_start: bool = False) -> object:
+        verb, _, text = report.argument.partition("/")
+        if verb not in ("retry", "discard"):
+            raise CallRefused(errors.INVALID_REQUEST, "Jobs can only be retried or discarded.")
+        request, last = _parse(cast(JobVerb, verb), _read_step, text, report.reader)
+        step = await _with_error_codes(self.actions.step(request, None if is_start else last, execute=is_start))
+        is_wanted = request.wants_ids and step.retries <= MAX_NAMED_JOBS
+        ids = await _with_error_codes(self.actions.identify(request)) if is_wanted else None
+        return step if ids is None else [*step, ids]
+
+    @admin_report("jobs/start/", AdminAcl.BY_HANDLER)
+    async def _start(self, report: ReportRequest) -> object:
+        return await self._preview(report, is_start=True)
+
+    @_steering_order("jobs/retry/", "retry", _read_step)
+    @_steering_order("jobs/discard/", "discard", _read_step)
+    async def _step(self, parsed: tuple[JobRequest, SteeringStep | None]) -> OrderResult:
+        return OrderResult(await _with_error_codes(self.actions.step(*parsed, execute=True)))
+
+    @admin_report("jobs/partitions/", AdminAcl.BY_HANDLER)
+    async def _list_partitions(self, report: ReportRequest) -> object:
+        request, _step = _parse("discard", _read_step, report.argument, report.reader)
+        return await _with_error_codes(self.actions.partitions(request))
+
+    @admin_report("jobs/plan/", AdminAcl.BY_HANDLER)
+    async def _check_plan(self, report: ReportRequest) -> object:
+        parsed = _parse("discard", _read_topics, report.argument, report.reader)
+        await _with_error_codes(self.actions.check_plan(*parsed))
+        return {}
+
+    @admin_report("jobs/find/", AdminAcl.BY_HANDLER)
+    async def _find(self, report: ReportRequest) -> object:
+        parsed = _parse("discard", _read_cursor, report.argument, report.reader)
+        return await _with_error_codes(self.actions.discard_step(*parsed, execute=False))
+
+    @_steering_order("jobs/archive/", "discard", _read_cursor)
+    async def _archive(self, parsed: tuple[JobRequest, DiscardCursor]) -> OrderResult:
+        step = await _with_error_codes(self.actions.discard_step(*parsed, execute=True))
+        return OrderResult(step._replace(ranges=[]))
+
+    @admin_report(ORDERS_PATH, AdminAcl.BY_HANDLER)
+    async def _exchange_orders(self, request: ReportRequest) -> object:
+        try:
+            group, partitions, rows = json.loads(request.argument)
+            read = [(str(topic), int(index)) for topic, index in partitions]
+            results = [(int(number), WorkerResult(int(jobs), _read_ranges(pairs))) for number, (jobs, pairs) in rows]
+        except ValueError, TypeError, OverflowError, RecursionError:
+            raise CallRefused(errors.INVALID_REQUEST, "The request for a worker's orders is malformed.") from None
+        return await _with_error_codes(self.actions.exchange_orders(request.reader, str(group), read, results))

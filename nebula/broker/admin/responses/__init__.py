@@ -9,7 +9,6 @@ and `make reference` writes the manual's page of them.
 - `tiers`, `mirrors`: tiered storage, and mirrors of other clusters. `schedules`: scheduled records.
 - `changes`: the responses of actions, and injected faults.
 - `events`: streams of events and of changing responses, and errors.
-- `paths`: each path's response type and parameters.
 
 Rule: a field that was released stays, with its name and its meaning. New ones may be added.
 `None` means that a value is unknown.

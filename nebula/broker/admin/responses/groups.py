@@ -18,6 +18,7 @@ class GroupSummary(LagForecast):
     ]
     generation: Annotated[int, "the group's generation or epoch"]
     topics: Annotated[list[str], "the topics that it consumes"]
+    topics_incomplete: Annotated[str | None, "why topics and their rows are left out. The totals include them"]
     coordinator: Annotated[NodeName, "the node that coordinates it"]
     lag: Annotated[int | None, "the lag in records"]
     seconds: Annotated[float | None, "the age of the oldest uncommitted record"]

@@ -1,6 +1,6 @@
 """The response types of /api/jobs/GROUP."""
 
-from typing import Annotated, TypedDict
+from typing import Annotated, Any, TypedDict
 
 from nebula.broker.admin.responses.groups import DeadLetterTopic, JobError
 from nebula.broker.admin.responses.records import RecordRow
@@ -59,7 +59,7 @@ class JobsResponse(TypedDict):
     incomplete: Annotated[str | None, "why jobs may be missing; null if none is"]
 
 
-JOB_LIST_PARAMETERS = {
+JOB_LIST_PARAMETERS: dict[str, Any] = {
     "state": "only jobs in this state: `running`, `retrying`, `dead` or `ready`",
     "error": "only jobs whose last error contains this text; a leading `=` means the whole error, `~` any case",
     "key": "only jobs with this key",

@@ -1,6 +1,14 @@
 """The fields common to all responses of the console API, and to all lists."""
 
-from typing import Annotated, TypedDict
+from typing import Annotated, Any, TypedDict
+
+LIST: dict[str, Any] = {
+    "q": "only names that contain this text",
+    "sort": "sort by this field; prefix it with `-` for descending order",
+    "page": "the page number",
+    "rows": "rows per page: 30 by default, at most 500",
+}
+"""The parameters of all lists."""
 
 
 class PageNumbers(TypedDict):

@@ -11,7 +11,10 @@ from nebula.broker.disk.commit import GroupCommit
 from nebula.broker.health.load.congestion import Congestion
 from nebula.broker.health.load.types import Bottleneck, LoadReport
 from nebula.broker.kafka.server import NodeServer
-from nebula.broker.lifecycle.operations import AdminOperation, AdminReport, ReportAcl
+from nebula.broker.lifecycle.operations import (
+    AdminAcl,
+    admin_report,
+)
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.process.counters import Sample
 
@@ -99,6 +102,7 @@ class LoadMonitor(NodeService):
         }
         return max(busy_s, key=busy_s.__getitem__)
 
+    @admin_report("load", AdminAcl.DESCRIBE_CLUSTER)
     def report(self) -> LoadReport:
         intervals = self._intervals
         seconds = sum(each.counters.seconds for each in intervals) or 1.0
@@ -110,9 +114,6 @@ class LoadMonitor(NodeService):
             "is_short_of_memory": 2 * sum(each.is_short_of_memory for each in intervals) >= SAMPLES,
             "max_memory_bytes": self._server.memory.total,
         }
-
-    def operations(self) -> Iterator[AdminOperation]:
-        yield AdminReport("load", ReportAcl.DESCRIBE_CLUSTER, lambda _request: self.report())
 
     def samples(self) -> Iterator[Sample]:
         server, bottleneck = self._server, self.bottleneck()

@@ -3,8 +3,8 @@
 A change is validated here, committed to the controller's log, and takes effect on each node when the node applies it. A
 node's own settings appear as read-only configs, under Kafka's names where these exist.
 
-Reports and administrative operations that have no Kafka API also travel as configs (`config_tunnel.py`), and so does
-a coordinator's description of a group.
+A coordinator's description of a group is also a config. So are the reports and orders of older clients
+(`config_tunnel.py`).
 """
 
 import json
@@ -18,6 +18,7 @@ from nebula.broker.control.links import Addresses
 from nebula.broker.control.view import ClusterView
 from nebula.broker.coordinators.consumer_groups import Coordinators
 from nebula.broker.coordinators.group_limits import usual_configs
+from nebula.broker.kafka.apis.administer import AdministerApi
 from nebula.broker.kafka.apis.config_codes import (
     RESOURCE_BROKER,
     RESOURCE_BROKER_LOGGER,
@@ -34,17 +35,9 @@ from nebula.broker.kafka.apis.config_codes import (
     TYPES,
 )
 from nebula.broker.kafka.apis.config_guards import NODE_STATE, guarded_edits, knows_nebula
-from nebula.broker.kafka.apis.config_tunnel import (
-    JOBS_PATH,
-    OPERATION_PREFIX,
-    REPORT_PREFIX,
-    TOPIC_REPORT_PREFIXES,
-    execute_operation,
-    report_rows,
-)
+from nebula.broker.kafka.apis.config_tunnel import OPERATION_PREFIX, execute_operation, report_rows
 from nebula.broker.kafka.apis.static_configs import StaticConfig, read_only_reason, static_configs
 from nebula.broker.kafka.connection import Caller
-from nebula.broker.kafka.operations import AdminOperations
 from nebula.broker.kafka.refusals import CallRefused
 from nebula.broker.kafka.rows import Rows, echoing_row
 from nebula.broker.queues.letter_topics import default_letter_topic
@@ -76,7 +69,7 @@ from nebula.records.retries import RetryOwner
 from nebula.wire import bodies, errors
 
 if TYPE_CHECKING:
-    from nebula.broker.kafka.apis.config_tunnel import ConfigResource
+    ConfigResource = bodies.AlterConfigsRequestResources | bodies.IncrementalAlterConfigsRequestResources
 
 GROUP_DESCRIPTION = Definition(
     name="nebula.portrait",
@@ -93,14 +86,14 @@ UNSUPPORTED_RESOURCES = {
 
 @dataclass(eq=False, repr=False)
 class ConfigApi:
-    """Handles the config APIs, including reports and administrative operations."""
+    """Handles the config APIs."""
 
     cluster: ClusterView
     authorizer: Authorizer
     groups: Coordinators
     listeners: Addresses
     settings: NodeSettings
-    operations: AdminOperations
+    administer: AdministerApi
     wall_ms: Callable[[], int]
 
     DESCRIBED = Rows(
@@ -128,14 +121,7 @@ class ConfigApi:
                     config["synonyms"] = []
                 if not body.get("include_documentation"):
                     config["documentation"] = None
-            if kind in (RESOURCE_BROKER, RESOURCE_TOPIC):
-                prefix = REPORT_PREFIX if kind == RESOURCE_BROKER else TOPIC_REPORT_PREFIXES
-                configs += await report_rows(self.operations, [key for key in keys if key.startswith(prefix)], caller)
-            elif kind == RESOURCE_GROUP:
-                configs += await report_rows(
-                    self.operations, [key for key in keys if key.startswith(REPORT_PREFIX + JOBS_PATH)], caller
-                )
-            return {"configs": configs}
+            return {"configs": configs + await report_rows(self.administer, kind, keys, caller)}
 
         return await self.DESCRIBED.each(body, describe)
 
@@ -235,7 +221,7 @@ class ConfigApi:
         async def alter(resource: ConfigResource) -> dict[str, str] | None:
             is_operation = any(config["name"].startswith(OPERATION_PREFIX) for config in resource["configs"])
             if is_operation and not body["validate_only"]:
-                return await execute_operation(self.operations, resource, self.cluster.my_id, caller)
+                return await execute_operation(self.administer, resource, caller)
             if times[resource["resource_type"], resource["resource_name"]] > 1:
                 raise ConfigRefused("Each resource must appear at most once.")
             try:

@@ -15,7 +15,11 @@ from nebula.broker.kafka.connection import ANONYMOUS
 from nebula.broker.kafka.connection_limits import close_connections
 from nebula.broker.kafka.host import ServiceHost
 from nebula.broker.lifecycle.components.environment import NodeEnvironment
-from nebula.broker.lifecycle.operations import AdminOperation, AdminReport, ReportAcl, ReportRequest
+from nebula.broker.lifecycle.operations import (
+    AdminAcl,
+    ReportRequest,
+    admin_report,
+)
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.network.listeners import Listeners
 from nebula.broker.network.peers import Peers
@@ -121,9 +125,7 @@ class ClientService(NodeService):
     def problems(self) -> Iterable[HealthProblem]:
         return self.broker.authenticator.problems()
 
-    def operations(self) -> Iterator[AdminOperation]:
-        yield AdminReport("restricted-queues", ReportAcl.BY_CONTENT, self._report_restricted_queues)
-
+    @admin_report("restricted-queues", AdminAcl.BY_CONTENT)
     def _report_restricted_queues(self, request: ReportRequest) -> RestrictedQueuesReport:
         broker = self.broker
         may_describe = partial(broker.authorizer.may, request.reader, Operation.DESCRIBE, Resource.GROUP)

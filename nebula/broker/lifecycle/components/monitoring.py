@@ -19,7 +19,10 @@ from nebula.broker.health.monitoring.types import ReadinessReport
 from nebula.broker.health.problems import HealthProblem
 from nebula.broker.kafka.host import ServiceHost
 from nebula.broker.lifecycle.components.environment import NodeEnvironment
-from nebula.broker.lifecycle.operations import AdminOperation, AdminReport, ReportAcl, ReportRequest
+from nebula.broker.lifecycle.operations import (
+    AdminAcl,
+    admin_report,
+)
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.network.foreign_peers import ForeignPeers
 from nebula.broker.network.listeners import Listeners
@@ -103,10 +106,8 @@ class MonitoringService(NodeService):
         self.health.stopping()
         self._events.emit("node", "stopping")
 
-    def operations(self) -> Iterator[AdminOperation]:
-        yield AdminReport("ready", ReportAcl.NOTHING, self._report_readiness)
-
-    async def _report_readiness(self, _request: ReportRequest) -> ReadinessReport:
+    @admin_report("ready", AdminAcl.DESCRIBE_CLUSTER_CONFIGS)
+    async def _report_readiness(self) -> ReadinessReport:
         return {"missing": await self.health.ready()}
 
     def samples(self) -> Iterator[Sample]:

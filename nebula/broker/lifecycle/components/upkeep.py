@@ -9,7 +9,10 @@ from nebula.broker.disk.data_directory import DataDirectory
 from nebula.broker.health.problems import HealthProblem
 from nebula.broker.kafka.host import ServiceHost
 from nebula.broker.lifecycle.components.environment import NodeEnvironment
-from nebula.broker.lifecycle.operations import AdminOperation, AdminReport, ReportAcl
+from nebula.broker.lifecycle.operations import (
+    AdminOperation,
+    operations_of,
+)
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.network.peers import Peers
 from nebula.broker.process.counters import Sample
@@ -54,9 +57,7 @@ class UpkeepService(NodeService):
         self.preview.serve_peers()
 
     def operations(self) -> Iterator[AdminOperation]:
-        yield AdminReport("retention/", ReportAcl.ALTER_TOPIC_CONFIGS, self.preview.with_configs)
-        yield AdminReport("released/", ReportAcl.DESCRIBE_TOPIC, self.preview.without_groups)
-        yield AdminReport("idle-groups/", ReportAcl.BY_CONTENT, self.preview.idle_groups)
+        return operations_of(self.preview)
 
     def tick(self) -> None:
         if self._view.caught_up:

@@ -7,6 +7,11 @@ from nebula.broker.control.identity import Identity
 from nebula.broker.control.view import ClusterView
 from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.refusals import CallRefused
+from nebula.broker.lifecycle.operations import (
+    AdminAcl,
+    ReportRequest,
+    admin_report,
+)
 from nebula.broker.security.clients.audit import Audit
 from nebula.broker.settings import NodeSettings, parse_principals
 from nebula.cluster.access.acls import (
@@ -144,6 +149,14 @@ class Authorizer:
         """Whether the caller may perform the operation on every resource of this type, existing or not."""
         is_exempt = not self.enabled or caller.principal in self.super_users
         return is_exempt or self.fresh().everywhere(requester(caller), operation, resource)
+
+    @admin_report("hidden/", AdminAcl.BY_CONTENT)
+    def _is_hiding(self, request: ReportRequest) -> bool:
+        """Whether ACLs hide any `topics` or `groups` from the reader, existing or not."""
+        resource = {"topics": Resource.TOPIC, "groups": Resource.GROUP}.get(request.argument)
+        if resource is None:
+            raise CallRefused(errors.INVALID_REQUEST, "ask for hidden/topics or hidden/groups")
+        return not self.everywhere(request.reader, Operation.DESCRIBE, resource)
 
     def denied(self, caller: Caller, operation: Operation, resource: Resource, name: str) -> str:
         """Write a denial to the audit log, and return the error message for the client."""

@@ -5,15 +5,15 @@ so only callers who may set all passwords can read them.
 """
 
 import json
-from collections.abc import Iterator
+from dataclasses import dataclass
 
 from nebula.broker.control.change_refusals import ConfigRefused, result_or_raise
 from nebula.broker.control.view import ClusterView
 from nebula.broker.lifecycle.operations import (
-    AdminOperation,
-    AdminOrder,
-    AdminReport,
-    ReportAcl,
+    AdminAcl,
+    ReportRequest,
+    admin_order,
+    admin_report,
 )
 from nebula.cluster.access.users import SetCredential
 from nebula.wire.scram import HASHES, ITERATIONS, MAX_ITERATIONS
@@ -22,31 +22,32 @@ CredentialRow = tuple[str, str, int, str, str, str]
 """User, mechanism, iterations; salt, stored key and server key in hex."""
 
 
-def credential_operations(cluster: ClusterView) -> Iterator[AdminOperation]:
-    """Yield the reports that export credentials, and the order that restores one."""
+@dataclass
+class StoredCredentials:
+    """The operations that export credentials, and restore one."""
 
-    async def restore(command: SetCredential) -> None:
-        result_or_raise(await cluster.submit(command))
+    cluster: ClusterView
 
-    for name in ("credentials", "credentials/"):
-        yield AdminReport(name, ReportAcl.ALTER_CLUSTER, lambda request: _credential_rows(cluster, request.argument))
-    yield AdminOrder(
-        name="credentials",
-        audit_name="Restore credential",
+    @admin_order(
+        "credentials",
+        AdminAcl.ALTER_CLUSTER,
+        "Restore credential",
         parse=lambda request: parse_credential(request.value),
         subjects=lambda command: [command.user],
-        run=restore,
     )
+    async def _restore(self, command: SetCredential) -> None:
+        result_or_raise(await self.cluster.submit(command))
 
-
-def _credential_rows(cluster: ClusterView, user: str) -> list[CredentialRow]:
-    """The credentials of one user, or of all if the name is empty."""
-    credentials = cluster.state.access.users.credentials
-    return [
-        (each.user, each.mechanism, each.iterations, each.salt, each.stored_key, each.server_key)
-        for name in ([user] if user else sorted(credentials))
-        for _mechanism, each in sorted(credentials.get(name, {}).items())
-    ]
+    @admin_report("credentials", AdminAcl.ALTER_CLUSTER)
+    @admin_report("credentials/", AdminAcl.ALTER_CLUSTER)
+    def _export(self, request: ReportRequest) -> list[CredentialRow]:
+        """The credentials of one user, or of all if the argument is empty."""
+        user, credentials = request.argument, self.cluster.state.access.users.credentials
+        return [
+            (each.user, each.mechanism, each.iterations, each.salt, each.stored_key, each.server_key)
+            for name in ([user] if user else sorted(credentials))
+            for _mechanism, each in sorted(credentials.get(name, {}).items())
+        ]
 
 
 def parse_credential(text: str) -> SetCredential:

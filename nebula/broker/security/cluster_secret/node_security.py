@@ -4,7 +4,8 @@ for clients, and the administrator's credentials.
 
 import os
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
+from functools import partial
 from time import monotonic
 from typing import Any, NamedTuple
 
@@ -14,14 +15,13 @@ from nebula.broker.control.change_refusals import ConfigRefused
 from nebula.broker.control.identity import Identity
 from nebula.broker.control.securing import beyond_loopback, find_secrets, open_to, secret_path, takes_local_plaintext
 from nebula.broker.control.view import ClusterView
-from nebula.broker.kafka.connection import Caller
 from nebula.broker.kafka.server import NodeServer
 from nebula.broker.lifecycle.operations import (
-    AdminOperation,
-    AdminOrder,
-    AdminReport,
+    AdminAcl,
     OrderRequest,
-    ReportAcl,
+    ReportRequest,
+    admin_order,
+    admin_report,
 )
 from nebula.broker.lifecycle.service import NodeService
 from nebula.broker.network.gossip import GossipProtocol
@@ -124,6 +124,9 @@ def _warn_if_open(settings: NodeSettings, identity: Identity, trust: NodeTrust |
 INVITATION = re.compile(r"([0-9a-f]{64})(?: ([1-9][0-9]{0,3}))?")
 """The value of the order `invite`: a token's digest, and the number of nodes unless that is one."""
 
+secret_order = partial(admin_order, parse=lambda request: request, subjects=lambda request: [request.argument])
+"""Declares an order whose value is secret."""
+
 
 class NodeSecurity(NodeService):
     """The service that handles join tokens, secret rotation and the security report."""
@@ -191,41 +194,29 @@ class NodeSecurity(NodeService):
         if self._previous_certificate is not None:
             self._previous_certificate.serve_peers()
 
-    def operations(self) -> Iterator[AdminOperation]:
-        """Yield the operations of `nebula token` and `nebula secret`. The values of their orders are secret."""
-        yield AdminReport("security", ReportAcl.NOTHING, lambda request: self.security_report(request.reader))
-        for name, audit_name, run in (
-            ("invite/", "Token invite", self._invite),
-            ("revoke/", "Token revoke", self._revoke),
-            ("rotate/", "Secret rotate", self._rotate),
-        ):
-            yield AdminOrder(
-                name=name,
-                audit_name=audit_name,
-                parse=self._require_secured,
-                subjects=lambda each: [each.argument],
-                run=run,
-            )
-
-    def _require_secured(self, request: OrderRequest) -> OrderRequest:
+    def _require_trust(self) -> NodeTrust:
         if self.trust is None:
             raise ConfigRefused("this cluster is not secured, and has no secret")
-        return request
+        return self.trust
 
+    @secret_order("invite/", AdminAcl.ALTER_CLUSTER, "Token invite")
     async def _invite(self, request: OrderRequest) -> None:
-        assert self.trust is not None
-        invitation = INVITATION.fullmatch(request.value)
+        trust, invitation = self._require_trust(), INVITATION.fullmatch(request.value)
         if invitation is None:
             raise ConfigRefused("this is not the digest of a join token")
-        if len(self.trust.secrets) > 1:
+        if len(trust.secrets) > 1:
             raise ConfigRefused("a secret rotation is in progress; try again in a minute")
         await self.tokens.add(request.argument, invitation[1], int(invitation[2] or 1))
 
+    @secret_order("revoke/", AdminAcl.ALTER_CLUSTER, "Token revoke")
     async def _revoke(self, request: OrderRequest) -> None:
+        self._require_trust()
         await self.tokens.revoke(request.argument)
 
+    @secret_order("rotate/", AdminAcl.ALTER_CLUSTER, "Secret rotate")
     async def _rotate(self, request: OrderRequest) -> None:
         """Replace the secret, and expel the node whose ID is the argument, if there is one."""
+        self._require_trust()
         assert self.trust is not None and self._rotation_order is not None
         expelled, secret, caller = request
         new_secret, nodes = Secret(secret.encode()), self._view.state.nodes
@@ -294,8 +285,10 @@ class NodeSecurity(NodeService):
         login = {self._identity.node: "the password of admin"} if self._first_credentials.pending else {}
         return login | (self._rotation.waits() if self._rotation is not None else {})
 
-    def security_report(self, caller: Caller) -> SecurityReport:
+    @admin_report("security", AdminAcl.DESCRIBE_CLUSTER_CONFIGS)
+    def security_report(self, request: ReportRequest) -> SecurityReport:
         """How well this node is secured, for `nebula doctor`, whose own connections do not count."""
+        caller = request.reader
         clients = [each for each in self._clients.connections if each.client_id not in (None, caller.client_id)]
         report = security_report(
             self.trust,

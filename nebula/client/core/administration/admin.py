@@ -1,9 +1,9 @@
 """The admin requests for topics, configs, replicas and quotas."""
 
-import json
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict
 
+from nebula.client.core.administration.operations import build_request, parse_result, send_operation
 from nebula.client.core.connections import apis
 from nebula.client.core.connections.apis import ApiKey, Body
 from nebula.client.core.connections.cluster import Cluster, KnownTopic, NotRetried
@@ -344,25 +344,15 @@ class TopicCalls:
         :param topic: the report is about this topic, and needs permissions on it rather than on the cluster.
         """
         cluster, what = self._cluster, f"requesting {path}"
-        resource: bodies.DescribeConfigsRequestResources = {
-            "resource_type": TOPIC if topic else BROKER,
-            "resource_name": topic or ("" if node is None else str(node)),
-            "configuration_keys": [f"nebula.api/{path}"],
-        }
-        body: bodies.DescribeConfigsRequest = {"resources": [resource], "include_synonyms": False}
+        request = build_request(path, (TOPIC, topic) if topic else (BROKER, "" if node is None else str(node)))
 
         async def ask() -> Any:
-            await cluster.refresh([])
-            if node is None:
-                response = await cluster.any_node(apis.DESCRIBE_CONFIGS, body, deadline)
-            else:
-                response = await cluster.node(node).call(apis.DESCRIBE_CONFIGS, body, cluster.timeout(deadline))
-            row = response.body["results"][0]
+            row = await send_operation(cluster, request, deadline, node)
             if row["error_code"] == errors.UNKNOWN_TOPIC_OR_PARTITION:
                 raise NotRetried(from_kafka(row["error_code"], f"topic {topic!r} on {cluster.where()}"))
             if row["error_code"]:
                 raise from_kafka(row["error_code"], f"{what}: {row['error_message'] or ''}")
-            return json.loads("".join(part["value"] or "" for part in row["configs"])) if row["configs"] else None
+            return parse_result(row)
 
         try:
             return await cluster.retried(what, ask, deadline)
@@ -374,19 +364,7 @@ class TopicCalls:
 
         :raises ClientError: the node refuses.
         """
-        cluster = self._cluster
-        row: bodies.IncrementalAlterConfigsRequestConfigs = {
-            "name": f"nebula.do/{name}",
-            "config_operation": SET,
-            "value": value,
-        }
-        body: bodies.IncrementalAlterConfigsRequest = {
-            "resources": [{"resource_type": BROKER, "resource_name": str(node), "configs": [row]}],
-            "validate_only": False,
-        }
-        await cluster.refresh([])
-        response = await cluster.node(node).call(apis.ALTER_CONFIGS, body, cluster.timeout(deadline))
-        result = response.body["responses"][0]
+        result = await send_operation(self._cluster, build_request(name, (BROKER, str(node)), value), deadline, node)
         if result["error_code"]:
             raise from_kafka(result["error_code"], result["error_message"] or name)
 

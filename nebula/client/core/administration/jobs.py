@@ -11,12 +11,12 @@ from itertools import batched
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode
 
-from nebula.client.core.administration.admin import GROUP, SET
+from nebula.client.core.administration.admin import GROUP
 from nebula.client.core.administration.groups import GroupCalls
 from nebula.client.core.administration.job_plans import RETRIES, OffsetPairs, name_jobs, named_jobs, planned_ranges
 from nebula.client.core.administration.open_transactions import open_transactions
+from nebula.client.core.administration.operations import build_request, parse_result, send_operation
 from nebula.client.core.administration.record_counts import find_records
-from nebula.client.core.connections import apis
 from nebula.client.core.connections.cluster import Cluster
 from nebula.client.core.consuming.offsets import EARLIEST, list_offsets
 from nebula.client.core.field_texts import fields_in_help
@@ -334,33 +334,25 @@ class JobCalls:
         return await self._query(f"jobs/list/{quote(self._group, safe='')}?current=1&{query}")
 
     async def _query(self, path: str) -> Any:
-        resource = {"configuration_keys": [f"nebula.api/{path}"]}
-        row = await self._call(apis.DESCRIBE_CONFIGS, resource, {"include_synonyms": False}, "results")
-        if not row["configs"]:
+        report = await self._call(path)
+        if report is None:
             raise UnsupportedByBroker("listing and steering jobs needs Nebula 0.7 or later on all nodes")
-        report = json.loads("".join(part["value"] for part in row["configs"]))
         if "error" in report:
             raise InvalidRequest(report["error"]["text"])
         return report
 
     async def _run_action(self, verb: str, body: str) -> Any:
-        config = {"name": f"nebula.do/jobs/{verb}/{self._group}", "config_operation": SET, "value": body}
-        row = await self._call(apis.ALTER_CONFIGS, {"configs": [config]}, {"validate_only": False}, "responses")
-        return json.loads(row["error_message"])
+        return await self._call(f"jobs/{verb}/{self._group}", body)
 
-    async def _call(
-        self, api: apis.ApiKey[Any, Any], resource: dict[str, Any], other_fields: dict[str, Any], rows: str
-    ) -> Any:
-        """Send a request for the group's configs until it succeeds, and return its row of the response."""
+    async def _call(self, name: str, value: str | None = None) -> Any:
+        """Send an operation on the group until it succeeds, and return its result."""
         cluster, deadline = self._cluster, self._cluster.loop.now + self._seconds
-        body = {"resources": [{"resource_type": GROUP, "resource_name": self._group, **resource}], **other_fields}
 
         async def attempt() -> Any:
-            await cluster.refresh([])
-            row = (await cluster.any_node(api, body, deadline)).body[rows][0]
+            row = await send_operation(cluster, build_request(name, (GROUP, self._group), value), deadline)
             if row["error_code"]:
                 raise from_kafka(row["error_code"], row["error_message"] or f"group {self._group!r}")
-            return row
+            return parse_result(row)
 
         return await cluster.retried(f"a request for the jobs of group {self._group!r}", attempt, deadline)
 

@@ -90,6 +90,7 @@ DESCRIBE_SHARE_OFFSETS: ApiKey[bodies.DescribeShareGroupOffsetsRequest, bodies.D
 )
 ALTER_SHARE_OFFSETS: ApiKey[bodies.AlterShareGroupOffsetsRequest, bodies.AlterShareGroupOffsetsResponse] = ApiKey(91)
 DELETE_SHARE_OFFSETS: ApiKey[bodies.DeleteShareGroupOffsetsRequest, bodies.DeleteShareGroupOffsetsResponse] = ApiKey(92)
+ADMINISTER: ApiKey[bodies.AdministerRequest, bodies.AdministerResponse] = ApiKey(10_001)
 
 HIGHEST: dict[int, int] = {
     PRODUCE: 11, FETCH: 12, LIST_OFFSETS: 6, METADATA: 12, OFFSET_COMMIT: 9, OFFSET_FETCH: 7, FIND_COORDINATOR: 3,
@@ -104,7 +105,7 @@ HIGHEST: dict[int, int] = {
     ALTER_QUOTAS: 1, DESCRIBE_SHARE_OFFSETS: 1, ALTER_SHARE_OFFSETS: 0, DESCRIBE_QUORUM: 2, DESCRIBE_CLUSTER: 2,
     ALTER_REASSIGNMENTS: 0, DELETE_SHARE_OFFSETS: 0,
     LIST_REASSIGNMENTS: 0, UNREGISTER_BROKER: 0, SASL_HANDSHAKE: 1, SASL_AUTHENTICATE: 2, DESCRIBE_USERS: 0,
-    ALTER_USERS: 0,
+    ALTER_USERS: 0, ADMINISTER: 0,
 }  # fmt: skip
 """The highest version of each API that the client uses.
 

@@ -4,18 +4,15 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, NamedTuple
 
 from nebula.client.core.administration.groups import GroupRow
+from nebula.client.core.administration.operations import is_hiding
 from nebula.client.core.client import Core
-from nebula.client.core.connections import apis
 from nebula.errors.client import InvalidGroup, NotAuthorised, ResendRefused
 from nebula.records.letters import resend_group
 from nebula.records.retries import retry_topic
-from nebula.wire.errors import GROUP_AUTHORIZATION_FAILED
 
 if TYPE_CHECKING:
-    from nebula.wire import bodies
+    pass
 
-UNUSED_GROUP = "6f1d0c7e-nebula-resend-probe"
-"""A name that only an ACL for all groups covers."""
 GROUPS_AT_ONCE = 50
 MAX_NAMED_GROUPS = 3
 
@@ -81,7 +78,8 @@ class ResendRoutes:
     async def _other_readers(self, topic: str, group: str) -> str:
         """Name the other groups that read a topic, as the end of a sentence; empty if there are none."""
         try:
-            await self._require_all_groups()
+            if await is_hiding(self._core.cluster, "groups", self._deadline()):
+                raise NotAuthorised()
             rows = await self._core.groups.of_all_coordinators(self._deadline())
             others = [row for row in rows if row.name not in (group, resend_group(topic))]
             readers: list[str] = []
@@ -93,13 +91,6 @@ class ResendRoutes:
             return "which other groups may read: this user may not describe all groups"
         names = ", ".join(map(repr, readers[:MAX_NAMED_GROUPS]))
         return names and f"where other groups would get them again: {names}"
-
-    async def _require_all_groups(self) -> None:
-        """:raises NotAuthorised: ACLs may hide groups. A list leaves those out without an error."""
-        request: bodies.DescribeGroupsRequest = {"groups": [UNUSED_GROUP]}
-        response = await self._core.cluster.any_node(apis.DESCRIBE_GROUPS, request, self._deadline())
-        if response.body["groups"][0]["error_code"] == GROUP_AUTHORIZATION_FAILED:
-            raise NotAuthorised()
 
     async def _reads(self, group: GroupRow, topic: str) -> bool:
         try:

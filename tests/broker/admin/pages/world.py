@@ -448,6 +448,7 @@ class World:
             "caught_up_in_s": 240.0 if index % 4 == 0 else None,
             "trouble": trouble,
             "held_up": False,
+            "topics_incomplete": None,
             "dead_letters": 0,
             "paused": False,
         }
@@ -540,6 +541,7 @@ class World:
                     "caught_up_in_s",
                     "trouble",
                     "held_up",
+                    "topics_incomplete",
                 )
             },
             "at": now,

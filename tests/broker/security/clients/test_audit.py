@@ -1,6 +1,7 @@
 """The audit log, and the authorization and auditing of administrative operations."""
 
 import json
+from dataclasses import replace
 from types import SimpleNamespace
 
 from twisted.internet.defer import Deferred, succeed
@@ -13,8 +14,9 @@ from nebula.broker.control.controller import OLDER_NODES
 from nebula.broker.kafka.apis.config_codes import RESOURCE_BROKER, RESOURCE_TOPIC
 from nebula.broker.kafka.apis.config_tunnel import OPERATION_PREFIX, REPORT_PREFIX
 from nebula.broker.kafka.audited_changes import OffsetResets
-from nebula.broker.lifecycle.operations import AdminReport, LaterOutcome, ReportAcl, order_of_subject
+from nebula.broker.lifecycle.operations import AdminAcl, LaterOutcome, admin_order, admin_report
 from nebula.broker.security.clients import audit
+from nebula.client.core.administration.operations import build_request, parse_result
 from nebula.cluster.access.acls import CLUSTER_NAME, Operation, Resource
 from nebula.cluster.groups.records import TOPIC as OFFSETS
 from nebula.model import NebulaError
@@ -184,8 +186,8 @@ class OperationTests(AuditedTestCase):
         """If this failed, an ACL on one topic would reveal reports about other topics, or about the cluster."""
         self.node.broker.operations.add(
             [
-                AdminReport("scheduled/", ReportAcl.DESCRIBE_TOPIC, lambda request: request.argument),
-                AdminReport("", ReportAcl.NOTHING, lambda _request: "cluster"),
+                replace(admin_report("scheduled/", AdminAcl.DESCRIBE_TOPIC), run=lambda request: request.argument),
+                replace(admin_report("", AdminAcl.BY_CONTENT), run=lambda _request: "cluster"),
             ]
         )
         self.allow(Operation.ALL)
@@ -198,9 +200,11 @@ class OperationTests(AuditedTestCase):
         outcome = Deferred()
         self.node.broker.operations.add(
             [
-                order_of_subject("now", "Order", lambda _value: succeed(None)),
-                order_of_subject("early", "Order", self.fail, since=levels.NEWEST + 1),
-                order_of_subject("later", "Order", lambda _value: succeed(LaterOutcome(outcome))),
+                admin_order("now", AdminAcl.ALTER_CLUSTER, "Order", run=lambda _value: succeed(None)),
+                admin_order("early", AdminAcl.ALTER_CLUSTER, "Order", run=self.fail, since=levels.NEWEST + 1),
+                admin_order(
+                    "later", AdminAcl.ALTER_CLUSTER, "Order", run=lambda _value: succeed(LaterOutcome(outcome))
+                ),
             ]
         )
         for name, code in (("now", errors.NONE), ("early", errors.INVALID_REQUEST), ("later", errors.NONE)):
@@ -208,3 +212,30 @@ class OperationTests(AuditedTestCase):
         outcome.errback(NebulaError("failed"))
         self.lines[:] = [line for line in self.lines if line["what"] == "Order"]
         self.assertEqual(self.logged(), [["now"], "done", ["early"], "refused", ["later"], "refused"])
+
+
+class AdministerTests(OperationTests):
+    """The same through the private API. Those tests use the configs that clients of 0.8.0 send."""
+
+    def administer(self, name, kind, subject, value=None):
+        return self.ask("Administer", 0, **build_request(name, (kind, subject), value))
+
+    def order(self, name, value, node="1"):
+        return self.administer(name, RESOURCE_BROKER, node, value)
+
+    def report(self, path, kind=RESOURCE_BROKER, name="1"):
+        return parse_result(self.administer(path, kind, name))
+
+    def test_invalid_orders_change_nothing(self):
+        """If this failed, an order for another node, or for a topic, would take effect."""
+        for kind, subject in (RESOURCE_BROKER, "2"), (RESOURCE_BROKER, ""), (RESOURCE_TOPIC, "t"), (0, "1"):
+            response = self.administer("credentials", kind, subject, json.dumps(self.ROW))
+            self.assertEqual(response["error_code"], errors.INVALID_REQUEST)
+        self.assertEqual(self.report("credentials"), [])
+
+    def test_the_subject_needs_a_permission(self):
+        """If this failed, the private API would serve users whom the manual's permissions exclude."""
+        self.allow(Operation.ALTER, CLUSTER_NAME, Resource.CLUSTER)
+        for response in self.restore(), self.administer("credentials", RESOURCE_BROKER, ""):
+            self.assertEqual(response["error_code"], errors.CLUSTER_AUTHORIZATION_FAILED)
+        self.assertIs(self.report("hidden/topics"), True)

@@ -14,7 +14,7 @@ from nebula.broker.calls.errors import PeerGone
 from nebula.broker.control.change_refusals import ConfigRefused
 from nebula.broker.control.identity import Identity
 from nebula.broker.kafka.connection import ANONYMOUS
-from nebula.broker.lifecycle.operations import OrderRequest
+from nebula.broker.lifecycle.operations import OrderRequest, ReportRequest
 from nebula.broker.security.clients.authorizer import Authorizer
 from nebula.broker.security.cluster_secret import calls, node_security
 from nebula.broker.security.cluster_secret.distrust_check import GRACE_PERIOD_S
@@ -111,7 +111,7 @@ class SecuredCase(SynchronousTestCase):
         self.security.tick()
 
     def report(self, *keys):
-        report = self.security.security_report(SimpleNamespace(client_id="doctor"))
+        report = self.security.security_report(ReportRequest("", SimpleNamespace(client_id="doctor")))
         return [report[key] for key in keys]
 
 
@@ -137,7 +137,8 @@ class StartTests(SecuredCase):
         """If this failed, a node without a secret would accept orders about it, or report that it is secured."""
         self.start(secret_file="")
         self.assertEqual(self.report("stage", "guarded", "first_login"), [OPEN, False, False])
-        self.assertRaises(ConfigRefused, self.order, "revoke", "id")
+        for name in "invite", "revoke", "rotate":
+            self.failureResultOf(self.order(name, "id"), ConfigRefused)
         self.assertEqual(list(self.successResultOf(self.security.invited({}))), ["error"])
 
     def test_the_changeover_waits_for_all_nodes(self):
