@@ -105,6 +105,12 @@ class AnswerTests(SynchronousTestCase):
             response = self.ask("UpdateFeatures", version, {"feature_updates": rows})
             self.assertEqual(response["error_code"], errors.INVALID_UPDATE_VERSION)
 
+    def test_only_our_client_is_told_of_the_private_api(self) -> None:
+        """If this failed, Kafka's clients and tools would get an API key that they do not know."""
+        for software, expected in ("apache-kafka-java", wire.SERVED), ("nebula", wire.VERSIONS):
+            response = self.ask("ApiVersions", 3, {"client_software_name": software, "client_software_version": "1"})
+            self.assertEqual({row["api_key"] for row in response["api_keys"]}, expected.keys())
+
     def test_a_misrouted_client(self) -> None:
         """If this failed, a client would continue with another cluster or node that has taken over an address
         (KIP-1242)."""
