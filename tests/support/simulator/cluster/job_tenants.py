@@ -6,8 +6,8 @@ from typing import Any
 from unittest.mock import patch
 
 from nebula.broker.coordinators.calls import allocate_tenant_tickets
-from nebula.cluster.shares import positions, tenants
 from nebula.client.core.jobs.queue.loop import WORK_S
+from nebula.cluster.shares import positions, tenants
 from nebula.cluster.shares.allocation import GRACE_S
 from nebula.cluster.shares.tenant_allocation import HANDOVER_S
 from nebula.wire.queue_restrictions import FAIR_KEYS, MAX_RUNNING_PER_KEY
