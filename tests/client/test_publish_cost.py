@@ -4,6 +4,7 @@ import asyncio
 import sys
 import threading
 from collections import Counter
+from contextvars import Context
 
 from twisted.internet.defer import Deferred
 from twisted.trial.unittest import SynchronousTestCase
@@ -78,7 +79,7 @@ class PublishCostTests(SynchronousTestCase):
                     await client.publish("stars", None, b"v")
                 self.assert_cost(110)
 
-        asyncio.run(program())
+        Context().run(asyncio.run, program())  # outside the loops that earlier tests have left open
 
     def test_twisted(self):
         """If this failed, a coroutine that awaits each record would need more calls or reactor turns."""

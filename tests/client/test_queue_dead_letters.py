@@ -2,7 +2,7 @@
 
 from unittest.mock import AsyncMock, patch
 
-from nebula.client.core.administration.admin import SET_FOR_GROUP
+from nebula.client.core.administration.admin import GROUP_SOURCE
 from nebula.client.core.connections import apis
 from nebula.client.core.jobs.queue import dead_letter_topic
 from nebula.client.core.jobs.queue.dead_letter_topic import COPY_CONFIG, RECHECK_S, TOPIC_CONFIG
@@ -18,7 +18,7 @@ UNSET = config_response(TOPIC_CONFIG, "")
 
 
 def named(topic):
-    return config_response(TOPIC_CONFIG, topic, SET_FOR_GROUP)
+    return config_response(TOPIC_CONFIG, topic, GROUP_SOURCE)
 
 
 class SetUpTests(QueueCase):

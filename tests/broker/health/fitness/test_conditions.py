@@ -81,7 +81,7 @@ class ConditionCase(RowCase):
 
     def descriptors(self, member) -> None:
         error = OSError(errno.EMFILE, "Too many open files")
-        self.addCleanup(self.patch(member.node.space, "_reserve", Mock(side_effect=error)).restore)
+        self.addCleanup(self.patch(member.node.space, "_regain", Mock(side_effect=error)).restore)
         member.node.space.ran_out(error)
 
     def inodes(self, member) -> None:
