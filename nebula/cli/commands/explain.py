@@ -208,10 +208,9 @@ def _describe_move(move: Moving, voters: Sequence[int], running: Container[int],
 
 def _min_isr(client: NebulaClient, topic: str) -> int | None:
     """The topic's min.insync.replicas; None if the configs cannot be read."""
-    try:
+    with TERMINAL.leaving_out("the topic's min.insync.replicas"):
         return int(client.topic_configs(topic, timeout=REPORT_TIMEOUT_S)["min.insync.replicas"].value or 1)
-    except ClientError:
-        return None
+    return None
 
 
 def _describe_open_transactions(client: NebulaClient, tp: TopicPartition) -> Iterator[str]:

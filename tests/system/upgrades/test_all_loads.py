@@ -324,6 +324,8 @@ class AllLoadsTests(UpgradeCase):
             loads.stop()
         eventually("the long transaction is readable", lambda: len(records(self.admin, "transfers")) == 3, LONG_S)
         self.assertEqual(self.delivered(self.admin), list(range(loads.sent[SCHEDULED])))
-        self.assertEqual(self.promotion(), ("promoted", ["compared: nothing, because of --now"]))
+        # The source was upgraded before its mirror, whose release does not know the default for tombstones.
+        clamped = "note: delete.retention.ms=-1 is copied as 0, the nearest value that Nebula accepts. Topics: moved"
+        self.assertEqual(self.promotion(), ("promoted", ["compared: nothing, because of --now", clamped]))
         restored = self.delivered(self.assert_records(loads))
         self.assertEqual(restored, list(range(max(scheduled, len(restored)))))
