@@ -213,7 +213,9 @@ async def measure(system: str, is_synced: bool, rows: list[str], is_quick: bool)
     kind = STORES[system]
     server_class: Any = type(kind.server_class.__name__, (kind.server_class,), {"topics": {"bench": 1}})
     with tempfile.TemporaryDirectory() as folder, closing(server_class(Path(folder), is_synced)) as servers:
-        print(f"\n{system} ({servers.version(Path(folder)).splitlines()[0]}): {servers.promises[is_synced]}")
+        print(
+            f"\n{system} ({servers.version(Path(folder)).splitlines()[0]}): {'with' if is_synced else 'without'} fsync"
+        )
         print(" " * 29 + "".join(f"{column:>11}" for column in COLUMNS))
         async with kind(servers) as store:
             benchmark = EventBenchmark(store, is_quick)

@@ -66,7 +66,7 @@ class StoppedNodeTests(SynchronousTestCase):
             return ran, {row["replicas"][0]: row for row in json.loads(ran.out)}
 
         self.assertEqual(run("topic", "create", "single", "-p", "3", "-r", "1").code, 0)
-        eventually("every partition has a leader", lambda: described()[0][::2] == (0, ""))
+        eventually("every partition has a leader", lambda: all(row["end"] == 0 for row in described()[1].values()))
         stopped = next(name for name in reversed(cluster.names) if name != cluster.controller())
         number = cluster.names.index(stopped) + 1
         partition = f"single-{described()[1][number]['partition']}"

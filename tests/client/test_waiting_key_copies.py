@@ -39,6 +39,7 @@ class FailingKeyTests(SynchronousTestCase):
         with self.assertLogs("nebula", "WARNING"):
             worker.start()
             try:
+                eventually("the group", lambda: "g" in [each.name for each in client.groups()])
                 eventually("the commit", lambda: [row[2:5] for row in client.group_lag("g")] == [(10, 110, 50)])
                 meanwhile()
             finally:
