@@ -98,7 +98,7 @@ class BackupTests(BackupCase):
         moved = {TopicPartition("orders", 1): 25}
         ClusterAccess(self.other).commit("billing", {tp: CommittedOffset(at) for tp, at in moved.items()})
         ran = nebula(*restore)
-        self.assertEqual((ran.code, "except for retention.ms=-1 of topic idle" in ran.err), (1, True))
+        self.assertEqual((ran.code, "except for retention.ms=10000000000 of topic idle" in ran.err), (1, True))
         self.assertEqual(self.other.group_offsets("billing"), self.client.group_offsets("billing") | moved)
         self.assertEqual(ClusterAccess(self.other).share_starts("packing"), starts)
 

@@ -47,7 +47,8 @@ class TopicTests(SynchronousTestCase):
     def test_life_of_a_topic(self) -> None:
         """If this failed, a topic could not be made, changed or removed from the command line."""
         made = nebula("topic", "create", "life", "-p", "2", "-r", "3", "-c", "retention.ms=60000")
-        self.assertEqual((made.code, made.err), (0, "created life: 2 partitions on 3 nodes each\n"))
+        rule = "Records are deleted when they are 1 minute old (retention.ms).\n"
+        self.assertEqual((made.code, made.err), (0, "created life: 2 partitions on 3 nodes each\n" + rule))
         again = nebula("topic", "create", "life")
         self.assertEqual(again.code, 1)
         self.assertIn("NEB-1104", again.err)

@@ -26,6 +26,6 @@ class PatternTests(WithBroker, SynchronousTestCase):
                 letter["topic"], [(letter["key"], letter["value"], letter["headers"]), ("k", "other")]
             )
 
-        self.patch(self.other, "_publish_unchanged", publish)
+        self.patch(self.other, "_publish_letter", publish)
         self.other.run(handle, "^in.*", group="g", protocol="consumer", stop=self.stop, timeout=PATIENCE, tries=1)
         self.assertEqual(seen, ["bad", "other"])
