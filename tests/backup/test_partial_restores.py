@@ -82,7 +82,7 @@ class BackupTests(BackupCase):
         self.fill("orders", 100)
         self.client.create_topic("audit", 1, 1)
         self.client.publish("audit", "k", "old")
-        self.client.create_topic("idle", 1, 1, {"retention.ms": -1})
+        self.client.create_topic("idle", 1, 1, {"retention.ms": 10**10})
         self.client.reset_group("billing", "orders", 20)
         starts = {TopicPartition("orders", 0): 30}
         ClusterAccess(self.client).set_share_offsets("packing", starts)
