@@ -1,4 +1,4 @@
-"""What the measurements of all loads share: CPU time, memory, and the refusal of a wrong figure."""
+"""The shared parts of all measurements: CPU time, memory, and the refusal of a wrong figure."""
 
 import os
 from pathlib import Path

@@ -43,7 +43,7 @@ SERVED = {
 """The lowest and highest advertised version of each API."""
 ADMINISTER = NUMBERS["Administer"]
 VERSIONS = SERVED | {ADMINISTER: (0, 0)}
-"""The same with Nebula's private API, which only its own client is told of."""
+"""The served versions, with those of Nebula's private API, which only its own client is told of."""
 LOWEST = {key: low for key, (schema, (low, _high)) in _REQUESTS.items() if schema.advertised_from is not None}
 """The lowest version served, for APIs that advertise a lower one.
 Produce advertises 0 for librdkafka before 2.11.1 (gotcha 6)."""

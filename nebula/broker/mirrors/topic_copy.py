@@ -23,7 +23,7 @@ from nebula.broker.mirrors.comparison import Comparison, abridge_names
 from nebula.broker.mirrors.sources import SourceClient, concurrently, describe_error
 from nebula.broker.mirrors.types import MirrorPeers, MirrorRefused
 from nebula.broker.process.clock import DatedClock
-from nebula.client.core.administration.admin import Config
+from nebula.client.core.administration.admin import TOPIC_SOURCE, Config
 from nebula.client.core.connections.cluster import KnownTopic
 from nebula.cluster.commands import AddPartitions, Command, EditConfigs
 from nebula.cluster.config_edits import INHERITED, validate_topic
@@ -69,8 +69,6 @@ UNTIERED = (
     "tiered at the source, and not here, so all records that retention keeps stay on the disks. "
     f"If this cluster has a tier, set {TIERED}=true and the local.retention configs"
 )
-SET_FOR_TOPIC = 1
-"""The config source `DYNAMIC_TOPIC_CONFIG` of DescribeConfigs."""
 TIMESTAMP_DIFFERENCE = "message.timestamp.difference.max.ms"
 """Kafka's only limit for timestamps before 3.6. Until 4.0 it applies unless the two newer ones are set."""
 TIMESTAMP_LIMITS = ("message.timestamp.before.max.ms", "message.timestamp.after.max.ms")
@@ -111,7 +109,7 @@ def copied_configs(described: Mapping[str, Config], defaults: Mapping[str, str])
     copied.is_tiered = TIERED in configs and configs[TIERED].value == "true"
     values = described_values(configs)
     for key, config in configs.items():
-        is_own = config.source == SET_FOR_TOPIC
+        is_own = config.source == TOPIC_SOURCE
         if key not in values or LOCAL_CONFIGS.fullmatch(key) or not (is_own or key in INHERITED):
             continue
         value = values[key]

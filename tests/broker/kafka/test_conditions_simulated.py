@@ -161,7 +161,7 @@ class BatchingTests(SynchronousTestCase):
 
 
 class AddedPartitionSceneTests(SynchronousTestCase):
-    """One sender knows of an added partition, and another does not."""
+    """IDs from two senders, of which only one knows of an added partition."""
 
     def setUp(self):
         self.scene = scene = self.enterContext(Scene())

@@ -15,9 +15,8 @@ from nebula.broker.lifecycle.operations import OrderRequest, ReportRequest
 from nebula.broker.mirrors import group_copy, source_logs, sources
 from nebula.broker.mirrors.service import Mirrors
 from nebula.broker.mirrors.tail_comparison import read_committed
-from nebula.broker.mirrors.topic_copy import SET_FOR_TOPIC
 from nebula.broker.process.clock import pause
-from nebula.client.core.administration.admin import Config
+from nebula.client.core.administration.admin import TOPIC_SOURCE, Config
 from nebula.client.core.administration.groups import GroupRow
 from nebula.client.core.connections.cluster import Metadata
 from nebula.client.core.consuming.offsets import COMMITTED, EARLIEST
@@ -251,7 +250,7 @@ class SourceCore:
 
 
 def _described(configs):
-    return {key: Config(key, value, False, False, SET_FOR_TOPIC) for key, value in configs.items()}
+    return {key: Config(key, value, False, False, TOPIC_SOURCE) for key, value in configs.items()}
 
 
 class ManualMirrorCase(SynchronousTestCase):

@@ -116,7 +116,7 @@ class PositionTests(CopyTests):
 
 
 class PagedPositionTests(PositionTests):
-    """The same with the stored form of many positions."""
+    """The tests of `PositionTests`, with positions that are stored in pages."""
 
     def setUp(self):
         self.patch(positions, "MAX_UNPAGED", 0)

@@ -6,11 +6,11 @@ from typing import NamedTuple
 
 from nebula.backup.cluster_access import ClusterAccess
 from nebula.client import NebulaClient
+from nebula.client.core.administration.admin import TOPIC_SOURCE
 from nebula.cluster.topics import INTERNAL
 
 GROUP, QUEUE = "billing", "mailers"
 SCHEMAS = "_schemas"
-SET_FOR_TOPIC = 1
 
 
 class TopicContents(NamedTuple):
@@ -59,7 +59,7 @@ def read_contents(client: NebulaClient) -> Contents:
             {
                 config.name: config.value
                 for config in configs
-                if config.source == SET_FOR_TOPIC and "mirror" not in config.name
+                if config.source == TOPIC_SOURCE and "mirror" not in config.name
             },
             {
                 (record.partition, record.offset): (record.key, record.value, record.headers, record.timestamp)

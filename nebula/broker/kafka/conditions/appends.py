@@ -87,7 +87,7 @@ class ConditionalAppend:
         self._positions = conditions["positions"]
         self._is_sender_ahead = conditions["partition_count"] > len(topic.partitions)
         self._taken_keys = set[bytes]()
-        """Those of the new keys that another partition may have."""
+        """The new keys that another partition may have."""
         self._ids = dict(records.ids()) if conditions["by_id"] else {}
         """By the number of the record."""
         self._window = IdWindow.of(topic.configs)

@@ -69,7 +69,7 @@ class TopicTurn(NamedTuple):
 
     end_ms: float = math.inf
     keys: Mapping[bytes, float] = {}
-    """The same for each key that has a position in one of the others, by its digest."""
+    """The end timestamp for each key that has a position in one of the other topics, by its digest."""
 
     def allows(self, digest: bytes, timestamp: float) -> bool:
         return timestamp < min(self.end_ms, self.keys.get(digest, math.inf))

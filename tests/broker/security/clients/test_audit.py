@@ -215,7 +215,7 @@ class OperationTests(AuditedTestCase):
 
 
 class AdministerTests(OperationTests):
-    """The same through the private API. Those tests use the configs that clients of 0.8.0 send."""
+    """The tests of `OperationTests` through the private API, in place of the configs that clients of 0.8.0 send."""
 
     def administer(self, name, kind, subject, value=None):
         return self.ask("Administer", 0, **build_request(name, (kind, subject), value))
